@@ -25,8 +25,8 @@
 //!
 //! [`StreamsBuilder::exact`](prelude::StreamsBuilder::exact) implies exactly-once and event-time order, and `build`
 //! rejects what can give a wrong result, with your line and the fix. Use it for a new application.
-//! [`StreamsBuilder::new`](prelude::StreamsBuilder::new) is the Kafka Streams-compatible mode, with the same names,
-//! formats and defaults.
+//! [`StreamsBuilder::like_kafka_streams`](prelude::StreamsBuilder::like_kafka_streams) has the names,
+//! formats and results of Kafka Streams, for ports and migrations.
 //!
 //! # Where to start
 //!

@@ -67,7 +67,7 @@ const BAD_RECORDS: [BadRecord; 5] = [
 ];
 
 fn copy_lines(timestamps: TimestampExtractor<String, i64>) -> Topology {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     builder
         .stream(Consumed::<String, i64>::topic("lines").timestamps(timestamps))
         .to("counts");
@@ -196,7 +196,7 @@ async fn join_of_differently_partitioned_topics_is_reported() {
     let orders = keys.iter().map(|key| (key.clone(), 7_i64));
     cluster.write("orders", StringSerde, I64Serde, orders).unwrap();
     write_with_other_partitioner(&cluster, "customers", &keys);
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     let customers = builder.table::<String, i64>("customers");
     builder
         .stream::<String, i64>("orders")
@@ -226,7 +226,7 @@ async fn abort_warning_names_the_operator_that_exceeded_the_transaction_timeout(
     cluster
         .write("photos", StringSerde, I64Serde, [("a", 0), ("b", 1), ("c", 0)])
         .unwrap();
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     let photos = builder.stream::<String, i64>("photos");
     // This large value fills a producer batch. Sending it begins the transaction, before `resize` starts to sleep.
     photos.map_values(|_| "x".repeat(300_000)).to("thumbnails");
@@ -267,7 +267,7 @@ async fn records_that_return_to_their_task_are_not_reported_as_a_join() {
 async fn a_join_of_topics_with_different_key_encodings_is_reported() {
     log::start_capture();
     let cluster = MemoryCluster::new();
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     let dir = tempfile::tempdir().unwrap();
     cluster.create_topics(&["compact", "spaced"], 4).unwrap();
     for (topic, space) in [("compact", ""), ("spaced", " ")] {

@@ -28,7 +28,7 @@ const APP: &str = "earlier";
 
 /// Counts words in a separate sub-topology.
 fn word_count_topology() -> Topology {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     builder
         .stream::<Option<String>, String>("words")
         .group_by(|_, word| word.clone())

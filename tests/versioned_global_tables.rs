@@ -27,7 +27,7 @@ fn rules() -> Consumed<String, Rule> {
 
 /// Builds a topology that writes `<limit>@<time the rule took effect>` for each payment in the stream from `prepare`.
 fn topology_with(prepare: impl FnOnce(&StreamsBuilder) -> KStream<i64, i64>) -> Topology {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     let rules = builder.versioned_global_table_with(rules(), seconds(1), Materialized::named("limits"));
     let describe = |_: &i64, rule: Option<&ValueAndTimestamp<Rule>>| match rule {
         Some(rule) => format!("{}@{}", rule.value.0, rule.timestamp),
@@ -82,7 +82,7 @@ fn corrupt_and_absurd_rules_leave_the_previous_version_in_force() {
 #[test]
 fn settings_that_cannot_apply_are_rejected() {
     let error = |consumed: Consumed<String, Rule>, lead, materialized| {
-        let builder = StreamsBuilder::new();
+        let builder = StreamsBuilder::like_kafka_streams();
         builder.versioned_global_table_with(consumed, lead, materialized);
         builder.build().unwrap_err().to_string()
     };
@@ -284,7 +284,7 @@ fn with_faults_each_record_is_joined_with_the_version_of_its_time() {
 
 /// Counts the payments by limit, in a store with a generated name.
 fn counting(is_versioned: bool) -> (Topology, Queryable<String, Rule>) {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     let rules = match is_versioned {
         true => builder.versioned_global_table(rules(), seconds(1)),
         false => builder.global_table(rules()),

@@ -10,7 +10,7 @@ const RECORDS: u64 = 10_000;
 
 /// Builds a topology of a source, a chain of `hops` filters, and a sink.
 fn chain(hops: usize) -> Topology {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     let mut stream = builder.stream::<String, String>("in");
     for _ in 0..hops {
         stream = stream.filter(|_, value| !value.is_empty());
@@ -20,7 +20,7 @@ fn chain(hops: usize) -> Topology {
 }
 
 fn count() -> Topology {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     builder
         .stream::<String, String>("in")
         .group_by_key()

@@ -398,7 +398,7 @@ impl Engine {
 
 impl<'a> Feed<'a> {
     fn new(operator: &'a Operator, engine: Engine, keys: u64) -> Self {
-        let builder = StreamsBuilder::with_config(TopologyConfig {
+        let builder = StreamsBuilder::like_kafka_streams_with_config(TopologyConfig {
             optimizations: if operator.optimized {
                 Optimizations::ALL
             } else {

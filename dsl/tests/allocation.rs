@@ -48,7 +48,7 @@ fn allocations_per_thousand(topology: &Topology) -> Result<(u64, u64), Box<dyn E
 
 #[test]
 fn filter_map_values_and_sink_allocate_nothing() -> Result<(), Box<dyn Error>> {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     let stream = builder.stream::<i64, i64>("in");
     let kept = stream
         .filter(|_, v| v % 2 == 0)
@@ -64,7 +64,7 @@ fn filter_map_values_and_sink_allocate_nothing() -> Result<(), Box<dyn Error>> {
 
 #[test]
 fn the_allocation_counter_detects_allocations() -> Result<(), Box<dyn Error>> {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     builder.stream::<i64, i64>("in").map_values(|v| v.to_string()).to("out");
     let (allocations, sent) = allocations_per_thousand(&builder.build()?)?;
     assert_eq!(sent, 1_010);

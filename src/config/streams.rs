@@ -34,6 +34,7 @@ pub enum ProcessingGuarantee {
 /// stream-table join. So is the removal of `history_before`, unless the warm start is incomplete or a table would lose
 /// its changelog. These are rejected:
 ///
+/// - Another builder after `StreamsBuilder::exact`.
 /// - The advance or gap of a window, a join window, an emit strategy, the score type of a ranking, and the half-life or
 ///   horizon of `top_values`.
 /// - A shorter grace period or time limit for held results that reach a window, join, `suppress`, timer or TTL. Call

@@ -65,7 +65,7 @@ impl KafkaStreamsBuilder {
     /// - Kafka expires the offsets of a sink that has not run for `offsets.retention.minutes`. Without an offset in the
     ///   target, it then starts from the beginning.
     ///
-    /// Under `StreamsBuilder::new()`, several tasks can write one key after a key change, so its last record may not be
+    /// Under `StreamsBuilder::like_kafka_streams()`, several tasks can write one key after a key change, so its last record may not be
     /// its newest. Call `repartition()` before `to`, with `EventTime::ordered()`. Start-up warns if that is missing for
     /// a target that keeps only the last value.
     #[doc(alias = "SinkConnector")]

@@ -78,7 +78,7 @@ impl KafkaStreamsBuilder {
     /// - The input ends before the cut-over, and the topic has a record in between. Supply a longer export.
     /// - The input has rows, but none before the cut-over. Check that the cut-over is in milliseconds.
     ///
-    /// The last two cases are only warnings under `StreamsBuilder::new()` or with `Risk::MissingHistory`. There is also a
+    /// The last two cases are only warnings under `StreamsBuilder::like_kafka_streams()` or with `Risk::MissingHistory`. There is also a
     /// warning if the records in between may have been deleted. Rolling features then count as complete only from the
     /// cut-over.
     ///
@@ -91,7 +91,7 @@ impl KafkaStreamsBuilder {
     /// - A record from before the cut-over that arrives after the start is dropped as late, with a warning. This
     ///   includes the messages of a [`source`](Self::source).
     /// - Requests in the history get no replies. A retry whose first attempt is in the topic before the cut-over is not
-    ///   counted again, and gets an error reply. Under `new()`, an ID that was used again after its retention counts
+    ///   counted again, and gets an error reply. Under `like_kafka_streams()`, an ID that was used again after its retention counts
     ///   only once.
     /// - Global tables and read-only stores cannot have history. `join_global` drops history from before the first
     ///   version of a versioned global table, so an exact topology rejects it. Use `left_join_global`. Alternatively,

@@ -33,7 +33,7 @@ fn app(dir: &Path) -> KafkaStreamsBuilder {
 }
 
 fn topology(time: EventTime, pipeline: impl FnOnce(Stream) -> Stream) -> Topology {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     builder.event_time(time);
     pipeline(builder.stream("in")).to("out");
     builder.build().unwrap()

@@ -28,7 +28,7 @@ async fn total(cluster: &MemoryCluster, builder: &StreamsBuilder, guarantee: Pro
 
 /// Applies `before` to the input, groups its results by a new key, and counts them in windows without a grace period.
 fn counting(before: fn(KStream<i64, i64>) -> KStream<i64, i64>) -> StreamsBuilder {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     before(builder.stream::<i64, i64>("in"))
         .group_by(|_, n| n % 10)
         .windowed_by(TimeWindows::of(minutes(1)))
@@ -103,7 +103,7 @@ async fn a_join_waits_for_its_repartitioned_side() {
         let cluster = cluster();
         write(&cluster, "in", 0..RECORDS, |n| n % 50);
         write(&cluster, "other", 0..RECORDS, |n| n);
-        let builder = StreamsBuilder::new();
+        let builder = StreamsBuilder::like_kafka_streams();
         let rekeyed = builder.stream::<i64, i64>("in").select_key(|_, n| *n);
         let other = builder.stream::<i64, i64>("other");
         let pairs = rekeyed.join_stream(&other, |_, _| 1_i64, JoinWindows::of(seconds(5)));
@@ -115,7 +115,7 @@ async fn a_join_waits_for_its_repartitioned_side() {
 #[test]
 fn topologies_that_do_not_depend_on_the_order_of_tasks_are_not_interleaved() {
     assert!(support::cached_word_count().plan().interleaving().is_empty());
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     let _ = builder
         .stream::<i64, i64>("in")
         .group_by_key()

@@ -25,7 +25,7 @@ async fn run(join: fn(&Table, &Table) -> Table) -> [Rows; 3] {
     let (cluster, dir) = (MemoryCluster::new(), tempfile::tempdir().unwrap());
     let (topics, nullable) = (["left", "right", "out"], || OptionSerde::new(I64Serde));
     cluster.create_topics(&topics, 8).unwrap();
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     join(&builder.table("left"), &builder.table("right"))
         .to_stream()
         .to("out");
@@ -80,7 +80,7 @@ async fn foreign_key_join_deletes_the_result_of_a_row_that_was_only_cached() {
     let (cluster, dir) = (MemoryCluster::new(), tempfile::tempdir().unwrap());
     let nullable = || OptionSerde::new(I64Serde);
     cluster.create_topics(&["left", "right", "out"], 8).unwrap();
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     let table = |topic: &str, store| builder.stream::<i64, Option<i64>>(topic).to_table_opt_with(store);
     let left: Table = table("left", Materialized::named("left").caching(false));
     let right: Table = table("right", Materialized::named("right"));

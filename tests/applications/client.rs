@@ -146,7 +146,7 @@ fn commit_transaction(mut producer: Box<dyn Producer>) {
 async fn catching_up_waits_until_results_are_readable() {
     let cluster = cluster_with(&["lines", "counts", "of-b"], 3);
     cluster.write("lines", StringSerde, StringSerde, lines()).unwrap();
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     let grouped = builder
         .stream::<String, String>("lines")
         .repartition_with(Repartitioned::named("spread"));
@@ -176,7 +176,7 @@ async fn catching_up_waits_until_results_are_readable() {
 async fn catching_up_ignores_records_before_a_latest_reset() {
     let cluster = cluster_with(&["lines", "counts"], 3);
     cluster.write("lines", StringSerde, StringSerde, lines()).unwrap();
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     builder
         .stream(Consumed::<String, String>::topic("lines").offset_reset(OffsetReset::Latest))
         .to("counts");

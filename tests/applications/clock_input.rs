@@ -59,7 +59,7 @@ async fn idle_partition_emits_its_results_when_another_partition_advances_the_cl
 
 #[test]
 fn the_record_of_a_slow_producer_is_late_and_the_warning_gives_its_delay() {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     builder.event_time(ordered_event_time());
     let grouped = builder.stream::<String, i64>("slow-in").group_by_key();
     grouped.late("late").to("late");

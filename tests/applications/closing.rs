@@ -24,7 +24,7 @@ fn app(dir: &tempfile::TempDir) -> KafkaStreamsBuilder {
 
 /// Returns a topology that copies the topic `lines` to `counts`, and calls `on_line` for every line.
 fn copy_topology(on_line: impl Fn() + Send + Sync + 'static) -> Topology {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     let lines = builder.stream::<Option<String>, String>("lines");
     lines.peek(move |_, _| on_line()).to("counts");
     builder.build().unwrap()

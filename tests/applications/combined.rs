@@ -48,7 +48,7 @@ fn export(cluster: &MemoryCluster, topic: &str) -> Vec<(Vec<u8>, Vec<u8>, i64)> 
 /// Builds a topology that joins each payment with the limit in force at its time, and writes that limit, or -1 if there
 /// is none. A payment above 255 fails. With `cut_over`, earlier payments come from the history of a warm start.
 fn limit_join_topology(cut_over: Option<i64>) -> Topology {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     builder.event_time(EventTime::ordered());
     let rules = Consumed::<i64, i64>::topic("rules").on_error(LogAndContinue);
     let rules = builder.versioned_global_table::<i64, i64>(rules.dead_letters("bad-rules"), seconds(1));
@@ -148,7 +148,7 @@ impl Input for UnreadableInput {
 #[test]
 fn replay_passes_an_unreadable_row_to_the_error_handler_of_its_source() {
     for consumed in [Consumed::<i64, i64>::topic("in-1"), Consumed::pattern("in-[0-9]+")] {
-        let builder = StreamsBuilder::new();
+        let builder = StreamsBuilder::like_kafka_streams();
         builder.stream::<i64, i64>(consumed.on_error(LogAndContinue)).to("out");
         let replay = Replay::new(&builder.build().unwrap()).input("in-1", UnreadableInput(false));
         assert_eq!(replay.run().unwrap().skipped, 1);
@@ -157,7 +157,7 @@ fn replay_passes_an_unreadable_row_to_the_error_handler_of_its_source() {
 
 /// Builds a topology that replies to each payment request with the running total of the payment's card.
 fn running_totals(payments: Consumed<String, i64>, repartitions: bool) -> Topology {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     builder.event_time(EventTime::ordered());
     let mut payments = builder.requests::<String, i64>(payments, "totals");
     if repartitions {
@@ -210,7 +210,7 @@ async fn history_gets_no_replies_but_its_retries_are_recognized() {
 
 #[test]
 fn inner_join_of_history_with_a_versioned_table_causes_a_warning() {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     builder.event_time(EventTime::ordered());
     let rules = builder.versioned_global_table::<i64, i64>("rules", seconds(1));
     let payments = builder.stream(Consumed::<i64, i64>::topic("payments").history_before(1_000));

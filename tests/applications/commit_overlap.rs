@@ -29,7 +29,7 @@ impl Fixture {
         let gate = Arc::new(EndTxnGate::default());
         let dir = tempfile::tempdir().unwrap();
         cluster.create_topics(&["in", "out", "padding"], 4).unwrap();
-        let builder = StreamsBuilder::new();
+        let builder = StreamsBuilder::like_kafka_streams();
         let sizes = builder.stream::<i64, i64>("in");
         let padding = sizes.try_map_values(|size| usize::try_from(*size).map(|size| "x".repeat(size)));
         padding.to("padding");

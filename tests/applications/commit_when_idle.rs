@@ -13,7 +13,7 @@ const INTERVAL: Duration = Duration::from_secs(3);
 
 /// Builds a topology that repartitions the records by value and counts them, with a record cache.
 fn topology(event_time: EventTime) -> Topology {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     builder.event_time(event_time);
     let counts = builder.stream::<i64, i64>("in").group_by(|_, value| *value).count();
     counts.to_stream().to("out");
@@ -126,7 +126,7 @@ fn a_backlog_is_not_committed_after_each_fetch() {
 
 #[test]
 fn reply_store_is_logged_in_few_transactions_and_does_not_delay_a_retry() {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     builder.requests::<i64, i64>("in", "out").repartition().reply();
     let simulator = Simulator::new(config(ProcessingGuarantee::ExactlyOnce), builder.build().unwrap());
     let simulator = simulator

@@ -17,7 +17,7 @@ fn builder(is_exact: bool) -> StreamsBuilder {
     let builder = if is_exact {
         StreamsBuilder::exact()
     } else {
-        StreamsBuilder::new()
+        StreamsBuilder::like_kafka_streams()
     };
     builder.event_time(EventTime::ordered().max_delay(millis(50)));
     builder

@@ -32,7 +32,7 @@ fn add(value: i64, mut list: List) -> List {
 
 /// Returns a topology that collects the values into a list for each key, or for each key and window.
 fn list_topology(kind: Kind) -> Topology {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     builder.default_serde::<List>(json());
     let grouped = builder.stream::<i64, i64>("in").group_by_key();
     let add = |_: &i64, v: &i64, l| add(*v, l);
@@ -173,7 +173,7 @@ impl From<SerdeCallCounter> for i64 {
 
 #[tokio::test]
 async fn an_aggregate_is_not_serialized_for_each_record() {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     builder.default_serde::<SerdeCallCounter>(json());
     let grouped = builder.stream::<i64, i64>("in").group_by_key();
     let counts = grouped.aggregate(SerdeCallCounter::default, |_, _, count| SerdeCallCounter(count.0 + 1));
@@ -197,7 +197,7 @@ async fn an_aggregate_that_cannot_be_stored_stops_the_application_and_names_its_
         .into_iter()
         .zip([millstream::ErrorKind::Processing, millstream::ErrorKind::Production])
     {
-        let builder = StreamsBuilder::new();
+        let builder = StreamsBuilder::like_kafka_streams();
         builder.default_serde::<(f64, String)>(json());
         let grouped = builder.stream::<i64, i64>("in").group_by_key();
         let add = move |_: &i64, size: &i64, sum| if *size == 0 { sum } else { step(sum, *size as usize) };

@@ -104,7 +104,7 @@ fn last_counts(output: &[(String, i64)]) -> BTreeMap<i64, i64> {
 
 /// Each record times out after 15 minutes. The timeouts are counted in windows of 5 minutes.
 fn timeout_topology(event_time: EventTime, grace: Duration) -> Topology {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     builder.event_time(event_time);
     let overdue = builder
         .stream::<String, i64>("in")
@@ -119,7 +119,7 @@ fn timeout_topology(event_time: EventTime, grace: Duration) -> Topology {
 /// Joins each record of the topic `other` with the number of distinct keys in the last 10 minutes of the topic `in`.
 /// The keys of `in` are users, and the records of `other` are called lookups. Each lookup sleeps for `pause`.
 fn online_users(event_time: EventTime, pause: Duration) -> Topology {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     builder.event_time(event_time);
     let users = builder.table_with::<String, i64>("in", Materialized::named("users").ttl(minutes(10)));
     let count = users.group_by(|_, _| ("all".to_owned(), 1_i64)).count();
@@ -244,7 +244,7 @@ async fn control_an_expired_row_is_not_counted_with_one_partition() {
 /// Alerts on the third of five payments of a card in one window. If `live` is true, each payment is committed before
 /// the next is written. Otherwise all payments are processed as a backlog.
 async fn alerts_on_the_third_payment(live: bool) -> Vec<i64> {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     builder.event_time(EventTime::ordered());
     let counts = builder
         .stream::<String, i64>("in")
@@ -279,7 +279,7 @@ async fn control_live_input_raises_the_alert() {
 /// An order arrives every 10 seconds, and every second one is paid immediately. Returns the number of results in the
 /// windows of the first hour.
 async fn orders_of_the_first_hour(event_time: EventTime) -> i64 {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     builder.event_time(event_time);
     let orders = builder.stream::<String, i64>("in");
     let payments = builder.stream::<String, i64>("other");
@@ -315,7 +315,7 @@ async fn control_unmatched_records_are_counted_with_ordering() {
 async fn counts_by_minute(restart: bool) -> BTreeMap<i64, i64> {
     let fired = Arc::new(AtomicU32::new(0));
     let topology = || {
-        let (builder, fired) = (StreamsBuilder::new(), fired.clone());
+        let (builder, fired) = (StreamsBuilder::like_kafka_streams(), fired.clone());
         builder.event_time(EventTime::ordered().max_delay(minutes(10)));
         let results = builder
             .stream::<String, i64>("in")
@@ -375,7 +375,7 @@ async fn control_timers_give_the_same_counts_without_a_restart() {
 
 /// Writes ten orders at second 55 that are never paid, and an order at second 114 that is paid at second 174.
 async fn unpaid_orders_counted(pause: Duration) -> usize {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     builder.event_time(EventTime::ordered());
     let orders = builder.stream::<String, i64>("in");
     let payments = builder.stream::<String, i64>("other");
@@ -410,7 +410,7 @@ async fn control_fast_left_join_counts_all_unmatched_records() {
 
 /// One key has records at minutes 0 and 5, exactly one inactivity gap apart. Returns the final counts of its sessions.
 async fn sessions_at_the_gap(partitions: i32) -> Vec<i64> {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     builder.event_time(EventTime::ordered());
     let sessions = builder
         .stream::<String, i64>("in")

@@ -6,9 +6,9 @@ use crate::support::TIMEOUT;
 
 #[tokio::test]
 async fn query_handle_created_before_start_works_afterwards_with_its_options() -> Result<(), BoxError> {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     let counts = builder.stream::<String, i64>("in").group_by_key().count().queryable();
-    let unknown = StreamsBuilder::new()
+    let unknown = StreamsBuilder::like_kafka_streams()
         .table_with::<String, i64>("other", "unknown")
         .queryable();
     let dir = tempfile::tempdir()?;

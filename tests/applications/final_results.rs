@@ -24,7 +24,7 @@ pub(crate) fn cluster(partitions: i32) -> MemoryCluster {
 }
 
 pub(crate) fn topology(define: impl FnOnce(&StreamsBuilder, Input)) -> Topology {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     define(&builder, builder.stream("in"));
     builder.build().unwrap()
 }

@@ -24,7 +24,7 @@ async fn assert_join_converges(cache_bytes: usize) {
     let nullable = || OptionSerde::new(I64Serde);
     let write = |topic: &str, rows: Vec<(i64, Option<i64>)>| cluster.write(topic, I64Serde, nullable(), rows).unwrap();
     let run = async || {
-        let builder = StreamsBuilder::new();
+        let builder = StreamsBuilder::like_kafka_streams();
         let customers = builder.table::<i64, i64>("customers");
         let orders = builder.table::<i64, i64>("orders");
         let joined = orders.join_on(&customers, |row| (*row >= 10).then_some(row / 10), |row, _| *row);

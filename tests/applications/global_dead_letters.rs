@@ -8,7 +8,7 @@ type TestResult = Result<(), Box<dyn std::error::Error>>;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_skipped_record_of_a_global_table_is_a_dead_letter() -> TestResult {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     let limits = builder.global_table(Consumed::<String, i64>::topic("rules").value_serde(json()));
     let payments = builder.stream::<String, i64>("payments");
     payments

@@ -24,7 +24,7 @@ const TIMESTAMP: i64 = 1_795_000_000_000;
 
 /// Returns a topology that joins (visitor, city code) records with a global table of city names.
 fn visit_join(materialized: Materialized<String, String>) -> Topology {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     let cities = builder.global_table_with("cities", materialized);
     builder
         .stream::<String, String>("visits")
@@ -42,7 +42,7 @@ fn name_store() -> Materialized<String, String> {
 }
 
 fn failing_topology() -> Topology {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     let cities = builder.global_table::<String, String>("cities");
     builder
         .stream::<String, String>("visits")
@@ -301,7 +301,7 @@ async fn instance_can_restart_as_soon_as_the_final_state_is_reported() {
 
 /// A global table of numbers by city, in which some values cannot be deserialized.
 fn numbers_by_city() -> Topology {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     let cities = builder.global_table::<String, i64>("cities");
     builder
         .stream::<String, String>("visits")
@@ -418,7 +418,7 @@ impl Processor<String, String, String, String> for CityLister {
 }
 
 fn city_lister_topology() -> Topology {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     builder.add_global_store(
         Store::<String, String>::key_value("longest"),
         Consumed::<String, String>::topic("cities"),
@@ -451,7 +451,7 @@ async fn global_store_is_writable_only_by_its_own_processor() {
 async fn global_only_topology_starts_and_closes() {
     let (mut fixture, dir) = (Fixture::new(), tempfile::tempdir().unwrap());
     fixture.write_city("c1", Some("Rome"));
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     builder.global_table::<String, String>("cities");
     let starting = app(ExactlyOnce, dir.path());
     let app = running_app(starting, &fixture.cluster, builder.build().unwrap()).await;

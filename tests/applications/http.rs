@@ -157,7 +157,7 @@ async fn probes_respond_before_start_and_after_shutdown() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn invalid_requests_get_a_clear_error() {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     let windows = TimeWindows::of(minutes(1));
     let input = builder.stream::<i64, i64>("in").group_by_key();
     let tables = (

@@ -70,7 +70,7 @@ const STORES: usize = 60;
 async fn a_task_may_have_any_number_of_stores() {
     let cluster = cluster();
     let topology = || {
-        let builder = StreamsBuilder::new();
+        let builder = StreamsBuilder::like_kafka_streams();
         let mut processing = Processing::new();
         for number in 0..STORES {
             processing = processing.with_store(Store::<String, i64>::key_value(name(number)));

@@ -45,7 +45,7 @@ fn driver(builder: &StreamsBuilder, handlers: Handlers) -> TopologyTestDriver {
 
 #[test]
 fn each_record_has_one_result_with_its_key_timestamp_and_headers() {
-    for builder in [StreamsBuilder::new(), StreamsBuilder::exact()] {
+    for builder in [StreamsBuilder::like_kafka_streams(), StreamsBuilder::exact()] {
         priced(&builder, &builder.stream("in")).to("out");
         let driver = driver(&builder, Handlers::default());
         let input = driver.input("in", OptionSerde::new(StringSerde), StringSerde).unwrap();
@@ -121,7 +121,7 @@ fn a_retry_gets_the_same_rows_and_a_failed_request_an_error() {
 
 #[test]
 fn a_repeated_part_is_ignored() {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     priced(&builder, &builder.stream("in")).to("out");
     let driver = driver(&builder, Handlers::default());
     driver.pipe("in", "ann".to_owned(), "a b".to_owned()).unwrap();
@@ -183,14 +183,14 @@ async fn an_oversized_part_costs_only_its_record_and_a_drained_join_can_be_remov
         .unwrap();
     assert_eq!(env.read("out"), [("k".to_owned(), 2_100_000)]);
     assert_eq!(env.count_rows_with("shop-sized-parts-changelog", "xxx"), 0);
-    env.run(topology(|builder| builder.stream::<String, i64>("in").to("out")))
-        .await
-        .unwrap();
+    let without_join = StreamsBuilder::exact();
+    without_join.stream::<String, i64>("in").to("out");
+    env.run(without_join.build().unwrap()).await.unwrap();
 }
 
 #[test]
 fn a_new_sender_deletes_the_rows_of_its_predecessors() {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     priced(&builder, &builder.stream("in")).to("out");
     let [crashed, driver] = [(); 2].map(|()| driver(&builder, Handlers::default()));
     crashed.pipe("in", "ann".to_owned(), "a".to_owned()).unwrap();

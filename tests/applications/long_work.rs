@@ -49,7 +49,7 @@ async fn wait_until(mut done: impl FnMut() -> bool) {
 /// Counts by key, and simulates a slow service call for each result. The results are large enough to fill producer
 /// batches, so the transaction begins before the commit, and its timeout runs during the cache flush.
 fn slow_call_after_cache(second_cache: bool) -> Topology {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     let mut counts = builder.stream::<String, i64>("in").group_by_key().count();
     if second_cache {
         counts = counts.filter_with(|_, _| true, Materialized::named("second"));
@@ -97,7 +97,7 @@ async fn closing_does_not_wait_for_a_backlog_in_the_cache() {
 async fn record_cache_still_merges_updates_if_downstream_work_is_cheap() {
     // The stream thread flushes a few results early to measure the cost of a function. They add up to 50 results.
     for (with_function, max_results) in [(false, 1_000), (true, 1_050)] {
-        let builder = StreamsBuilder::new();
+        let builder = StreamsBuilder::like_kafka_streams();
         let mut counts = builder.stream::<String, i64>("in").group_by_key().count().to_stream();
         if with_function {
             counts = counts.filter(|_, _| true);
@@ -145,7 +145,7 @@ impl Processor<String, i64, String, String> for ReportPunctuator {
 }
 
 fn report_topology(schedules: usize, every: Duration, work: fn()) -> Topology {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     builder
         .stream::<String, i64>("in")
         .process(move || ReportPunctuator { schedules, every, work })

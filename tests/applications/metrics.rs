@@ -37,7 +37,7 @@ fn lag(report: &MetricsReport, topic: &str) -> u64 {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn lag_counts_unprocessed_records() {
     let cluster = cluster_with(&["left", "right", "out"], PARTITIONS);
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     builder
         .stream::<String, String>("left")
         .merge(&builder.stream::<String, String>("right"))
@@ -155,7 +155,7 @@ async fn standby_stores_are_reported_separately_from_active_ones() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn dropped_records_have_a_reason() {
     let cluster = cluster_with(&["in", "out"], 1);
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     builder
         .stream::<Option<String>, String>("in")
         .try_map_values(|value: &String| value.parse::<i64>())

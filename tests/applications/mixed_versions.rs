@@ -35,7 +35,7 @@ enum Version {
 
 /// Counts `orders` and `visits` into `<topic>-counts`.
 fn topology(version: Version) -> Topology {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     let topics = match version {
         Version::Reordered => ["visits", "orders"],
         _ => ["orders", "visits"],

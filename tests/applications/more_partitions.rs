@@ -31,7 +31,7 @@ async fn new_partitions_of_an_output_topic_are_written_to() {
     let cluster = MemoryCluster::new();
     cluster.create_topic("parcels", 1, &[]).unwrap();
     cluster.create_topic("labels", 2, &[]).unwrap();
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     builder.stream::<String, String>("parcels").to("labels");
     let dir = tempfile::tempdir().unwrap();
     let starting = KafkaStreams::builder("labels")
@@ -61,7 +61,7 @@ async fn new_partitions_of_an_output_topic_are_written_to() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn new_partitions_of_a_global_topic_are_read() {
     let cluster = cluster_with(&["sales", "prices", "priced"], 1);
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     let prices = builder.global_table::<String, String>("prices");
     builder
         .stream::<String, String>("sales")
@@ -100,7 +100,7 @@ async fn partition_mismatch_between_state_and_input_is_recoverable() {
             .state_dir(dir.path())
     };
     let counting = |partitions: Option<i32>| {
-        let builder = StreamsBuilder::new();
+        let builder = StreamsBuilder::like_kafka_streams();
         let mut clicks = builder.stream::<String, String>("clicks");
         if let Some(partitions) = partitions {
             clicks = clicks.repartition_with(Repartitioned::named("spread").partitions(partitions));

@@ -1,4 +1,4 @@
-//! A service with requests, a sink and a warm start moves to more partitions, under `StreamsBuilder::new`.
+//! A service with requests, a sink and a warm start moves to more partitions, under `StreamsBuilder::like_kafka_streams`.
 use std::{
     collections::BTreeMap,
     sync::{Arc, Mutex},

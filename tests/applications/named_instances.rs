@@ -93,7 +93,7 @@ async fn two_instances_that_start_together_under_one_name_do_not_both_run() {
 async fn a_new_topology_does_not_wait_for_a_predecessor_that_remained_in_the_group() {
     let (cluster, dir) = (support::cluster(), tempfile::tempdir().unwrap());
     for stores in [&["a"][..], &["a", "b"]] {
-        let builder = StreamsBuilder::new();
+        let builder = StreamsBuilder::like_kafka_streams();
         let lines = builder.stream::<String, String>("lines").group_by_key();
         for store in stores {
             lines.count_with(*store).to_stream().to("counts");

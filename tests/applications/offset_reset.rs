@@ -59,7 +59,7 @@ fn cluster() -> (MemoryCluster, RawWriter) {
 }
 
 async fn start(cluster: &MemoryCluster, dir: &std::path::Path) -> KafkaStreams {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     let recent = Consumed::topic("clicks").offset_reset(OffsetReset::by_duration(hours(1)));
     builder.stream::<Option<String>, String>(recent).to("out");
     let app = KafkaStreams::builder("recent")
@@ -173,7 +173,7 @@ async fn spurious_out_of_range_error_does_not_reset_the_offset() {
         send_with_age(&mut clicks, value, Duration::ZERO);
     }
     let dir = tempfile::tempdir().unwrap();
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     builder.stream::<Option<String>, String>("clicks").to("out");
     let has_failed = Arc::new(AtomicBool::new(false));
     let app = KafkaStreams::builder("all")

@@ -20,7 +20,7 @@ fn name_of(name: Option<&String>) -> String {
 }
 
 fn table() -> Topology {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     // Shorten tombstone retention from a day to a millisecond.
     let store = Materialized::<String, String>::named("customers").topic_config("delete.retention.ms", "1");
     let customers = builder.table_with("customers", store);
@@ -30,7 +30,7 @@ fn table() -> Topology {
 }
 
 fn global_table() -> Topology {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     let customers = builder.global_table_with::<String, String>("customers", "customers");
     let calls = builder.stream::<String, String>("calls");
     calls

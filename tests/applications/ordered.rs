@@ -31,7 +31,7 @@ fn strict() -> EventTime {
 }
 
 fn build(event_time: EventTime, define: impl FnOnce(&StreamsBuilder)) -> Topology {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     builder.event_time(event_time);
     define(&builder);
     builder.build().unwrap()
@@ -369,7 +369,7 @@ async fn unorderable_topologies_are_rejected() {
         "{error}"
     );
     for (event_time, cause) in [(strict(), "pattern"), (EventTime::default().slack(seconds(1)), "slack")] {
-        let builder = StreamsBuilder::new();
+        let builder = StreamsBuilder::like_kafka_streams();
         builder.event_time(event_time);
         builder
             .stream::<i64, i64>(Consumed::pattern("lines.*"))

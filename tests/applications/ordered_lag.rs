@@ -11,7 +11,7 @@ type TestResult = Result<(), Box<dyn std::error::Error>>;
 /// In some partitions the last data record is an hour old, and only markers are unread. That is not an hour of lag.
 #[tokio::test(flavor = "multi_thread")]
 async fn unread_markers_do_not_add_to_the_lag_in_seconds() -> TestResult {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     builder.event_time(EventTime::ordered());
     let cards = builder
         .stream::<String, String>("payments")

@@ -12,7 +12,7 @@ const START: i64 = 19_675 * 24 * HOUR;
 type Row = (i64, i64, i64);
 
 fn ordered() -> StreamsBuilder {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     builder.event_time(EventTime::ordered());
     builder
 }
@@ -186,9 +186,11 @@ fn an_option_that_is_missing_or_cannot_apply_is_rejected() {
     rejects(StreamsBuilder::exact(), "OwnUpdates::Excluded", |steps, counts| {
         steps.join_many("lookup", counts, |from, _| [*from], |to, _| *to)
     });
-    rejects(StreamsBuilder::new(), "EventTime::ordered()", |steps, counts| {
-        join(steps, counts, OwnUpdates::Included)
-    });
+    rejects(
+        StreamsBuilder::like_kafka_streams(),
+        "EventTime::ordered()",
+        |steps, counts| join(steps, counts, OwnUpdates::Included),
+    );
     rejects(ordered(), "cannot be applied", |_, counts| {
         join(&counts.to_stream().map_values(|_| 0), counts, OwnUpdates::Excluded)
     });

@@ -30,7 +30,7 @@ async fn start_and_catch_up(dir: &std::path::Path, cluster: MemoryCluster, build
 
 #[tokio::test]
 async fn tables_serve_key_and_range_queries() {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     let input = builder.stream::<String, i64>("in");
     let sums = input.group_by_key().reduce(|sum, n| sum + n).queryable();
     let rates = builder.global_table::<String, i64>("rates").queryable();
@@ -66,7 +66,7 @@ async fn tables_serve_key_and_range_queries() {
 
 #[tokio::test]
 async fn window_session_and_versioned_stores_serve_time_queries() {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     let input = builder.stream::<String, i64>("in");
     let minutes = TimeWindows::of(minutes(1));
     let kept = Materialized::named("a-minute").retention(hours(1));
@@ -121,7 +121,7 @@ async fn window_session_and_versioned_stores_serve_time_queries() {
 /// A reader thread queries one sum while the input is processed. The sum must never decrease.
 #[tokio::test]
 async fn concurrent_readers_see_only_committed_state() {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     let twice = |_: &Option<String>, n: &i64| [("a".to_owned(), *n), ("b".to_owned(), *n)];
     let sums = builder
         .stream::<Option<String>, i64>("in")
@@ -222,7 +222,7 @@ async fn standbys_serve_queries_in_classic_groups() {
 
 #[tokio::test]
 async fn paused_application_keeps_its_tasks_and_resumes() {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     let counts = builder.stream::<String, i64>("in").group_by_key().count().queryable();
     let cluster = cluster(&["in"], 1);
     let dir = tempfile::tempdir().unwrap();

@@ -34,13 +34,13 @@ fn cluster(partitions: i32, keys: i32) -> MemoryCluster {
 }
 
 fn counting() -> Topology {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     let _ = builder.stream::<String, i64>("in").group_by_key().count_with("counts");
     builder.build().unwrap()
 }
 
 fn every_store_type() -> Topology {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     let input = builder.stream::<String, i64>("in").group_by_key();
     let _ = input.count_with("counts");
     let _ = input.count_with(Materialized::named("versions").versioned(hours(1)));

@@ -272,7 +272,7 @@ async fn task_blocked_by_a_hanging_transaction_reports_it() {
 
 #[tokio::test]
 async fn store_with_duplicates_reports_why_it_cannot_be_queried() {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     let [left, right] = ["lines", "counts"].map(|topic| builder.stream::<String, i64>(topic));
     left.join_stream(&right, |a, b| a + b, JoinWindows::of(seconds(1)))
         .to("in");

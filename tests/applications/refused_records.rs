@@ -35,7 +35,7 @@ async fn print_documents(by: RejectedBy, guarantee: ProcessingGuarantee, handler
         RejectedBy::Brokers => (&limit[..], 2_000),
     };
     cluster.create_topic("documents", PARTITIONS, config).unwrap();
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     builder
         .stream::<Option<String>, String>("orders")
         .map_values(move |pages| "x".repeat(if pages == "9" { large } else { 100 }))
@@ -108,7 +108,7 @@ async fn run_beside_other_commits(guarantee: ProcessingGuarantee, value: fn() ->
     cluster
         .create_topic("out", 1, &[("cleanup.policy", "compact")])
         .unwrap();
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     let rows = builder.stream::<String, String>("rows");
     let rows = rows.to_table_with(Materialized::named("rows").in_memory()).to_stream();
     rows.map(move |key, _| ((key != "bad").then(|| key.clone()), value()))
@@ -170,7 +170,7 @@ async fn any_number_of_rejected_records_can_be_skipped() {
         cluster
             .create_topic("out", 8, &[("cleanup.policy", "compact")])
             .unwrap();
-        let builder = StreamsBuilder::new();
+        let builder = StreamsBuilder::like_kafka_streams();
         builder.stream::<Option<String>, String>("in").to("out");
         let dir = tempfile::tempdir().unwrap();
         let starting = KafkaStreams::builder("copy")
@@ -201,7 +201,7 @@ async fn a_rejected_update_is_skipped_although_the_cache_flushes_another_one_on_
     cluster
         .create_topic("out", 1, &[("cleanup.policy", "compact")])
         .unwrap();
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     let counts = builder
         .stream::<String, String>("in")
         .group_by_key()

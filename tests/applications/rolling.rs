@@ -27,7 +27,7 @@ impl FixedKeyProcessor<String, i64, i64> for LastTwo {
 /// Returns a cluster with a backlog of payments, a topology, and its payment count feature. Payment `n` is made at
 /// second `n` with card `n % 4`. The input is keyed by payment, so the topology must repartition it by card.
 fn backlog(payments: i64) -> (MemoryCluster, Topology, Feature<i64>) {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     let mut f = Rolling::<i64>::named("card").grace(minutes(2));
     let [count] = f.count("payments", [minutes(10)]);
     let input = builder.stream(Consumed::<String, i64>::topic("in").event_time(|n: &i64| START_MS + n * 1_000));
@@ -106,7 +106,7 @@ async fn a_repartitioned_backlog_is_complete_and_can_be_queried() {
 
 #[tokio::test]
 async fn preview_equals_the_later_result_with_a_custom_partitioner() {
-    let (builder, mut f) = (StreamsBuilder::new(), Rolling::<i64>::named("card"));
+    let (builder, mut f) = (StreamsBuilder::like_kafka_streams(), Rolling::<i64>::named("card"));
     f.sum("sum", [days(1)], |n| *n);
     f.distinct("values", [days(1)], |n| *n);
     f.last("last", 2, [days(1)], |n| *n);

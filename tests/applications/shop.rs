@@ -64,7 +64,7 @@ impl Shop {
 
 /// Counts the records of each key of `in` in the store `counts`.
 pub(crate) fn counting() -> (Topology, Queryable<String, i64>) {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     let counts = builder.stream::<String, i64>("in").group_by_key().count_with("counts");
     let counts = counts.queryable();
     (builder.build().unwrap(), counts)

@@ -26,7 +26,7 @@ fn cluster(partitions: i32, records: usize) -> MemoryCluster {
 /// Returns a topology that sleeps for `delay` per record. Its results are large enough to fill producer batches, so the
 /// transaction begins long before the commit.
 fn slow_topology(delay: Duration) -> Topology {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     builder
         .stream::<Option<String>, String>("in")
         .map_values(move |address| {

@@ -25,7 +25,7 @@ fn pipe(driver: &TopologyTestDriver, topic: &str, value: &str) -> bool {
 #[test]
 fn each_source_of_a_shared_operator_has_its_own_handler_and_topic() {
     for consumed in [Consumed::topic("clicks"), Consumed::pattern("cl.*")] {
-        let builder = StreamsBuilder::new();
+        let builder = StreamsBuilder::like_kafka_streams();
         parse(&builder.stream(lenient(consumed)).merge(&builder.stream("payments")));
         let handlers = Handlers {
             processing: Arc::new(LogAndContinue),
@@ -51,7 +51,7 @@ fn each_source_of_a_shared_operator_has_its_own_handler_and_topic() {
 #[test]
 fn a_repartition_topic_keeps_the_handler_of_its_only_source() {
     for is_shared in [false, true] {
-        let builder = StreamsBuilder::new();
+        let builder = StreamsBuilder::like_kafka_streams();
         let mut stream = builder.stream(lenient(Consumed::topic("clicks")));
         if is_shared {
             stream = stream.merge(&builder.stream("payments"));
@@ -64,7 +64,7 @@ fn a_repartition_topic_keeps_the_handler_of_its_only_source() {
 
 #[test]
 fn strict_source_handler_overrides_a_lenient_application_handler() {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     let strict = |context: &ErrorContext<'_>, _: &ProcessError| match context.source_value {
         Some(b"harmless") => Response::Continue,
         _ => Response::Fail,
@@ -86,7 +86,7 @@ fn strict_source_handler_overrides_a_lenient_application_handler() {
 
 #[test]
 fn handler_on_the_second_stream_of_a_topic_is_a_build_error() {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     parse(&builder.stream("clicks"));
     parse(&builder.stream(lenient(Consumed::topic("clicks"))));
     assert!(builder.build().unwrap_err().to_string().contains("on the first stream"));
@@ -94,7 +94,7 @@ fn handler_on_the_second_stream_of_a_topic_is_a_build_error() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn dead_letters_of_an_application_are_counted_and_shortened() {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     parse(&builder.stream(lenient(Consumed::topic("clicks"))));
     let (cluster, dir) = (MemoryCluster::new(), tempfile::tempdir().unwrap());
     cluster.create_topics(&["clicks", "out"], 1).unwrap();
@@ -120,7 +120,7 @@ async fn dead_letters_of_an_application_are_counted_and_shortened() {
 
 #[test]
 fn a_permanent_error_of_a_call_is_not_retried() {
-    let (builder, attempts) = (StreamsBuilder::new(), Arc::new(AtomicU32::new(0)));
+    let (builder, attempts) = (StreamsBuilder::like_kafka_streams(), Arc::new(AtomicU32::new(0)));
     let counted = attempts.clone();
     let call = move |call: Call<String, String>| {
         counted.fetch_add(1, SeqCst);

@@ -6,7 +6,7 @@ use crate::support::{self, TIMEOUT, close, cluster_with, drain};
 use millstream::{ErrorKind, cluster::memory::MemoryCluster, prelude::*};
 
 fn pattern_topology() -> Topology {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     builder
         .stream(Consumed::<Option<String>, String>::pattern("log-.*"))
         .to("gathered");

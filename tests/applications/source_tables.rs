@@ -25,7 +25,7 @@ fn app(dir: &TempDir) -> KafkaStreamsBuilder {
 /// Joins each record of `asks` with the price of its key, or with -1 if there is no price. The timestamp extractor uses
 /// the price as the timestamp, so a record with a negative price is dropped.
 fn prices_with_store(optimizations: Optimizations, store: Materialized<String, i64>) -> Topology {
-    let builder = StreamsBuilder::with_config(TopologyConfig {
+    let builder = StreamsBuilder::like_kafka_streams_with_config(TopologyConfig {
         optimizations,
         ..TopologyConfig::default()
     });
@@ -125,7 +125,7 @@ async fn a_global_table_drops_the_same_records_on_every_instance() {
     let cluster = cluster();
     write(&cluster, "prices", 0..KEYS, Some(3));
     write_unreadable(&cluster, 0..10);
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     let prices = builder.global_table::<String, i64>("prices");
     let asks = builder.stream::<String, i64>("asks");
     asks.join_global(&prices, |key, _| key.clone(), |_, price| *price)

@@ -104,7 +104,7 @@ async fn joined_topics_with_different_partition_counts_fail_start() {
     let cluster = cluster();
     cluster.create_topic("two", 2, &[]).unwrap();
     let dir = tempfile::tempdir().unwrap();
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     let table = builder.table::<String, String>("two");
     builder
         .stream::<String, String>("lines")
@@ -129,7 +129,7 @@ async fn joined_topics_with_different_partition_counts_fail_start() {
 #[tokio::test]
 async fn join_with_a_mismatched_repartition_topic_fails() {
     let dir = tempfile::tempdir().unwrap();
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     let table = builder.table::<String, String>("counts");
     builder
         .stream::<String, String>("lines")
@@ -192,7 +192,7 @@ async fn unknown_property_is_rejected() {
 
 #[test]
 fn duplicate_store_name_is_rejected() {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     let words = builder.stream::<String, String>("lines");
     let _ = words.group_by_key().count_with(Materialized::named("twice"));
     builder.table_with::<String, i64>("counts", Materialized::named("twice"));
@@ -202,7 +202,7 @@ fn duplicate_store_name_is_rejected() {
         text.contains("twice") && text.contains("there is already another store of this name"),
         "{text}"
     );
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     builder.stream::<String, String>("lines").to("counts");
     builder.add_state_store(Store::<String, i64>::key_value("twice"));
     builder.add_state_store(Store::<String, i64>::key_value("twice"));

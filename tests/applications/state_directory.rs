@@ -13,7 +13,7 @@ const TASKS: i32 = 6;
 const PAGES: i32 = 6_000;
 
 fn stateless_topology() -> Topology {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     let words = builder.stream::<Option<String>, String>("words");
     words.map_values(|word| word.to_uppercase()).to("loud");
     builder.build().unwrap()
@@ -56,7 +56,7 @@ async fn two_stateless_instances_run_side_by_side() {
 
 /// Counts visits per page.
 fn visits(dir: &Path) -> (KafkaStreamsBuilder, Topology) {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     builder
         .stream::<String, String>("visits")
         .group_by_key()

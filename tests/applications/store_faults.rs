@@ -123,7 +123,7 @@ fn stores(kinds: &[&'static str], changed: bool) -> Topology {
         let present = table.to_stream().filter(|_, list| list.is_some());
         present.map(|_, list| (String::new(), list.clone().unwrap()))
     }
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     let input = builder.stream::<String, String>("in");
     let other = builder.stream::<String, String>("other");
     let (grouped, serde) = (input.group_by_key(), ChangeableSerde { changed });
@@ -252,7 +252,7 @@ async fn many_results_that_are_too_large_for_their_sink_cause_one_abort() {
     set_max_message_bytes(&cluster, "out", 1_000);
     let records: Vec<_> = (0..40).map(|time| (2_000, time)).chain([(5, 40)]).collect();
     write(&cluster, "in", "ann", &records);
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     builder.stream::<String, String>("in").to("out");
     assert_eq!(run(lenient(&dir), &cluster, builder.build().unwrap()).await.unwrap(), 1);
     assert_eq!(cluster.read("out", StringSerde, StringSerde).unwrap().len(), 1);
@@ -266,7 +266,7 @@ async fn oversized_dead_letter_reports_what_it_omits() {
     write(&cluster, "in", "ann", &[(3, 1), (9_990, 2), (200_000, 3)]);
     write(&cluster, "in", &"k".repeat(20_000), &[(3, 4)]);
     cluster.write("in", StringSerde, I64Serde, [("ben", 7)]).unwrap();
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     builder.stream::<String, i64>("in").to("out");
     assert_eq!(run(lenient(&dir), &cluster, builder.build().unwrap()).await.unwrap(), 0);
     assert_eq!(latest(&cluster)["ben"], 7);

@@ -26,7 +26,7 @@ fn assert_mentions(text: &str, parts: &[&str]) {
 }
 
 fn counting_driver(consumed: Consumed<String, i64>, handlers: Handlers) -> TopologyTestDriver {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     let windows = builder
         .stream(consumed)
         .group_by_key()
@@ -50,7 +50,7 @@ fn pipe(driver: &TopologyTestDriver, records: &[(i64, i64)]) {
 
 #[test]
 fn async_fallbacks_are_reported_at_a_limited_rate() {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     let fail = |call: Call<String, i64>| async move { Err::<i64, _>(call.key) };
     let calls = Async::named("score").or_else(|_, _, _| -1);
     builder
@@ -148,7 +148,7 @@ async fn by_default_max_ahead_stops_the_instance_at_the_record() {
     writer.send("a", 1).unwrap();
     writer.send_at("a", 2, NOW * 1_000).unwrap();
     writer.flush().unwrap();
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     builder
         .stream(Consumed::<String, i64>::topic("lines").max_ahead(minutes(5)))
         .to("counts");
@@ -162,7 +162,10 @@ async fn by_default_max_ahead_stops_the_instance_at_the_record() {
 #[test]
 fn ineffective_max_ahead_is_a_build_error() {
     let limited = || Consumed::<String, i64>::topic("in").max_ahead(minutes(5));
-    let (global, shared) = (StreamsBuilder::new(), StreamsBuilder::new());
+    let (global, shared) = (
+        StreamsBuilder::like_kafka_streams(),
+        StreamsBuilder::like_kafka_streams(),
+    );
     global.global_table::<String, i64>(limited());
     shared
         .stream::<String, i64>("in")
@@ -185,7 +188,7 @@ fn a_store_after_a_key_change_needs_a_repartition() {
             Ok(())
         }
     }
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     let rekeyed = builder.stream::<String, i64>("in").select_key(|_, n| *n);
     let storing = |name: &str| Processing::new().with_store(Store::<i64, i64>::key_value(name));
     rekeyed.process_values(|| Noop);

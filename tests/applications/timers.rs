@@ -86,7 +86,7 @@ async fn timers_on_a_new_source_topic_use_the_stream_time_of_that_topic() {
     let (cluster, dir) = (cluster(1), tempdir().unwrap());
     cluster.create_topics(&["customers", "payments"], 1).unwrap();
     let version = |has_payments: bool| {
-        let builder = StreamsBuilder::new();
+        let builder = StreamsBuilder::like_kafka_streams();
         let customers = builder.table_with::<String, i64>("customers", "customers");
         if has_payments {
             unconfirmed_payments(&builder.stream("payments"))

@@ -21,7 +21,7 @@ struct Ranking(TopologyTestDriver, Queryable<i64, Vec<Weighted>>);
 
 impl Ranking {
     fn new(top: Top, handlers: Handlers) -> Self {
-        let builder = StreamsBuilder::new();
+        let builder = StreamsBuilder::like_kafka_streams();
         let lists = builder
             .stream::<i64, String>("in")
             .group_by_key()
@@ -105,7 +105,7 @@ fn a_bad_record_names_the_limit_and_changes_nothing() {
 
 /// Counts the values of each key, and writes a list such as `[(7, 2), (9, 1)]` as 7,291.
 fn counts(top: Top) -> Result<Topology, BuildError> {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     let lists = builder
         .stream::<String, i64>("in")
         .group_by_key()

@@ -27,7 +27,7 @@ type ClusterResult<T> = Result<T, ClusterError>;
 
 /// Counts words, with generated store and topic names. `filtered` adds an upstream filter, which changes those names.
 fn unnamed_count(filtered: bool) -> Topology {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     let mut words = builder.stream::<Option<String>, String>("lines");
     if filtered {
         words = words.filter(|_, word| !word.is_empty());
@@ -62,7 +62,7 @@ impl Processor<Option<String>, String, (), ()> for NoopProcessor {
 
 /// Counts words, with explicit names for all stores and internal topics.
 fn named_count(addition: Addition) -> Topology {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     let mut words = builder.stream::<Option<String>, String>("lines");
     match addition {
         Addition::Nothing => {}
@@ -146,7 +146,7 @@ async fn any_topology_change_is_accepted_before_there_is_state() {
 async fn longer_store_retention_updates_the_changelog_config() {
     let (cluster, dir) = (cluster(), tempfile::tempdir().unwrap());
     let per_minute = |retention_period: Duration| {
-        let builder = StreamsBuilder::new();
+        let builder = StreamsBuilder::like_kafka_streams();
         let _ = builder
             .stream::<String, String>("lines")
             .group_by_key()

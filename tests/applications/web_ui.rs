@@ -23,7 +23,7 @@ fn cluster() -> MemoryCluster {
 }
 
 async fn start(cluster: &MemoryCluster, port: u16, token: &str) -> (KafkaStreams, TempDir) {
-    let (builder, dir) = (StreamsBuilder::new(), tempfile::tempdir().unwrap());
+    let (builder, dir) = (StreamsBuilder::like_kafka_streams(), tempfile::tempdir().unwrap());
     builder
         .stream::<String, i64>("in")
         .to_dynamic(|_: &String, _: &i64| "out".to_owned());

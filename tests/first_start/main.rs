@@ -36,7 +36,7 @@ fn rerun_in_child_process(test: &str, times: usize) -> bool {
 
 /// Starts a windowed count whose input has one late record in each partition.
 async fn start(app: KafkaStreamsBuilder, cluster: MemoryCluster) -> KafkaStreams {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     cluster.create_topics(&["in"], 24).unwrap();
     let mut writer = cluster.writer("in", StringSerde, I64Serde).unwrap();
     for (key, time) in (0..400).flat_map(|key| [(key, 200_000), (key, 0)]) {
@@ -119,7 +119,7 @@ async fn exit_while_databases_open_keeps_its_status() {
 #[tokio::test(flavor = "multi_thread")]
 async fn store_with_many_deletions_reports_its_rows() {
     let cluster = MemoryCluster::new();
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     let dir = tempfile::tempdir().unwrap();
     cluster.create_topics(&["in"], 1).unwrap();
     let _ = builder.table::<String, i64>("in").filter_with(|_, _| true, "rows");

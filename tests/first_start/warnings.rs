@@ -42,7 +42,7 @@ fn replay_logs_a_warning_of_many_tasks_once() {
         return;
     }
     log::start_capture();
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     let keys = builder.stream::<i64, i64>("in").group_by_key();
     let counts = keys.windowed_by(TimeWindows::of(minutes(1))).count();
     counts.to_stream().map(|_, count| (0i64, count.unwrap())).to("out");
@@ -86,7 +86,7 @@ async fn sink_that_keeps_the_last_value_of_a_changed_key_gets_a_warning() {
         return;
     }
     log::start_capture();
-    let (cluster, builder) = (MemoryCluster::new(), StreamsBuilder::new());
+    let (cluster, builder) = (MemoryCluster::new(), StreamsBuilder::like_kafka_streams());
     let topics = ["in", "same-key", "new-key", "queue", "repartitioned"];
     cluster.create_topics(&topics, 2).unwrap();
     builder.event_time(EventTime::ordered());
@@ -177,7 +177,7 @@ async fn sink_with_another_target_gets_a_warning() {
     for (target, warnings) in [("old table", 0), ("old table", 0), ("new table", 1)] {
         let records = (0..9).map(|n| (n.to_string(), n.to_string()));
         cluster.write("in", StringSerde, StringSerde, records).unwrap();
-        let builder = StreamsBuilder::new();
+        let builder = StreamsBuilder::like_kafka_streams();
         builder.stream::<String, String>("in").for_each(|_, _| {});
         let app = support::app(dir.path())
             .commit_interval(millis(20))

@@ -230,7 +230,7 @@ async fn backdated_rule_takes_effect_at_its_append_time_plus_the_lead_time() {
     let (cluster, dir) = (cluster(), tempfile::tempdir().unwrap());
     let log_append_time = [("message.timestamp.type", "LogAppendTime")];
     cluster.create_topic("limits", 1, &log_append_time).unwrap();
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     let limits = builder.versioned_global_table::<String, i64>("limits", seconds(1));
     let payments = builder.requests::<String, i64>(REQUESTS, REPLIES);
     let limits = limits.with_timestamps();
@@ -254,7 +254,7 @@ async fn a_request_that_the_broker_rejects_or_the_topology_drops_fails_immediate
         .create_topic(REQUESTS, 1, &[("max.message.bytes", "1000")])
         .unwrap();
     cluster.create_topics(&[REPLIES], 1).unwrap();
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     builder
         .requests::<String, i64>(REQUESTS, REPLIES)
         .filter(|_, n| *n > 0)
@@ -272,7 +272,11 @@ async fn a_request_that_the_broker_rejects_or_the_topology_drops_fails_immediate
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_request_in_another_partition_than_its_key_is_reported() {
     super::log::start_capture();
-    let (cluster, dir, builder) = (cluster(), tempfile::tempdir().unwrap(), StreamsBuilder::new());
+    let (cluster, dir, builder) = (
+        cluster(),
+        tempfile::tempdir().unwrap(),
+        StreamsBuilder::like_kafka_streams(),
+    );
     cluster.create_topics(&["growing"], 3).unwrap();
     let requester = || cluster.requester::<String, i64, i64>("growing", REPLIES).unwrap();
     let foreign = cluster

@@ -49,7 +49,7 @@ fn a_retry_is_counted_once_and_gets_the_first_reply() {
 
 #[test]
 fn an_expired_id_starts_a_new_request_with_its_own_reply() {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     let as_it_is = TimestampExtractor::<String, i64>::custom(|record| record.timestamp);
     let source = Consumed::<String, i64>::topic(REQUESTS).timestamps(as_it_is);
     let payments = builder.requests(source, Replies::to(REPLIES).retention(seconds(10)));
@@ -97,7 +97,7 @@ impl Processor<String, i64, String, i64> for DelayedForwarder {
 
 #[test]
 fn retries_wait_for_a_first_attempt_that_is_in_flight() {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     let payments = builder.requests::<String, i64>(REQUESTS, Replies::to(REPLIES).or_to("others"));
     payments.repartition().process(DelayedForwarder::default).reply();
     let driver = TopologyTestDriver::new(&builder.build().unwrap()).unwrap();
@@ -117,7 +117,7 @@ fn retries_wait_for_a_first_attempt_that_is_in_flight() {
 
 #[test]
 fn an_invalid_request_gets_an_error_reply_and_changes_nothing() {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     let source = Consumed::<String, i64>::topic(REQUESTS).max_ahead(minutes(1));
     let payments = builder.requests(source, Replies::to(REPLIES).max_request_bytes(500));
     payments.group_by_key().reduce(|a, b| a + b).to_stream().reply();
@@ -147,7 +147,7 @@ fn an_invalid_request_gets_an_error_reply_and_changes_nothing() {
 
 #[test]
 fn request_sees_all_earlier_requests_despite_client_clock_skew() {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     let mut features = Rolling::<i64>::named("recent").grace(seconds(1));
     let [spent] = features.sum("spent", [hours(1)], |cents| *cents);
     let cards = builder.requests::<String, i64>(REQUESTS, REPLIES).group_by_key();
@@ -178,7 +178,7 @@ fn record_without_request_headers_is_processed_but_gets_no_reply() {
 
 #[test]
 fn a_request_has_at_most_one_reply() {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     let payments = builder.requests::<String, i64>(REQUESTS, REPLIES);
     payments.to("audit");
     payments.flat_map_values(|n| 0..*n).reply();
@@ -192,7 +192,7 @@ fn a_request_has_at_most_one_reply() {
 #[test]
 fn a_dropped_request_and_its_retries_get_an_error_reply() {
     for repartitions in [false, true] {
-        let builder = StreamsBuilder::new();
+        let builder = StreamsBuilder::like_kafka_streams();
         let source = Consumed::<String, i64>::topic(REQUESTS).on_error(LogAndContinue);
         let source = source.timestamps(TimestampExtractor::<String, i64>::custom(|record| record.timestamp));
         let payments = builder.requests(source, REPLIES);
@@ -229,7 +229,7 @@ fn a_dropped_request_and_its_retries_get_an_error_reply() {
 
 #[test]
 fn a_request_that_can_still_have_a_result_gets_no_error_reply() {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     let payments = builder.requests::<String, i64>(REQUESTS, REPLIES);
     let copies = payments
         .flat_map_values(|n| [0, *n])
@@ -244,7 +244,7 @@ fn a_request_that_can_still_have_a_result_gets_no_error_reply() {
     driver.advance_wall_clock(seconds(1)).unwrap();
     assert_eq!(replies(&driver, REPLIES), ["a Some(5)", "b Some(-1)"]);
 
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     builder
         .requests::<String, i64>(REQUESTS, REPLIES)
         .process(DelayedForwarder::default)
@@ -271,7 +271,7 @@ impl Serde<i64> for RegistrySerde {
 
 #[test]
 fn a_repeated_reply_has_the_headers_of_its_serde() {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     let payments = builder.requests::<String, i64>(REQUESTS, REPLIES);
     payments.reply_with(RegistrySerde);
     let driver = TopologyTestDriver::new(&builder.build().unwrap()).unwrap();
@@ -283,7 +283,7 @@ fn a_repeated_reply_has_the_headers_of_its_serde() {
 
 #[test]
 fn an_unavailable_serde_stops_the_task_instead_of_rejecting_the_request() {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     let source = Consumed::<String, i64>::topic(REQUESTS).value_serde(RegistrySerde);
     builder.requests(source, REPLIES).reply();
     let driver = TopologyTestDriver::new(&builder.build().unwrap()).unwrap();
@@ -293,7 +293,7 @@ fn an_unavailable_serde_stops_the_task_instead_of_rejecting_the_request() {
 #[test]
 fn paths_that_would_merge_or_lose_requests_are_rejected() {
     let rejects = |why: &str, define: fn(&StreamsBuilder, KStream<String, i64>)| {
-        let builder = StreamsBuilder::new();
+        let builder = StreamsBuilder::like_kafka_streams();
         define(&builder, builder.requests(REQUESTS, REPLIES));
         let error = builder.build().expect_err(why).to_string();
         assert!(error.contains(why), "{error}");
@@ -337,7 +337,7 @@ fn paths_that_would_merge_or_lose_requests_are_rejected() {
 
 #[test]
 fn only_caches_upstream_of_the_reply_are_disabled() {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     let payments = builder.requests::<String, i64>(REQUESTS, REPLIES);
     payments.group_by_key().count_with("on-the-way").to_stream().reply();
     payments.group_by_key().count_with("aside").to_stream().to("counts");

@@ -31,7 +31,11 @@ async fn call(port: u16, target: &str, headers: &str, body: &str) -> (u16, Value
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_post_returns_the_reply_or_an_error_as_json() {
-    let (cluster, dir, builder) = (cluster(), tempfile::tempdir().unwrap(), StreamsBuilder::new());
+    let (cluster, dir, builder) = (
+        cluster(),
+        tempfile::tempdir().unwrap(),
+        StreamsBuilder::like_kafka_streams(),
+    );
     let payments = builder.requests::<String, Payment>(REQUESTS, REPLIES);
     let payments = payments.filter(|_, payment| payment.cents != 0).repartition();
     let cards = payments.filter(|_, payment| payment.cents > 0).group_by_key();

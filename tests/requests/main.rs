@@ -21,7 +21,7 @@ const REPLIES: &str = "totals";
 
 /// Replies with the sum of the payments of a card, after `repartitions` repartition topics.
 fn totals(repartitions: usize, event_time: EventTime, replies: impl Into<Replies>) -> Topology {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     builder.event_time(event_time);
     let mut payments = builder.requests::<String, i64>(REQUESTS, replies);
     for _ in 0..repartitions {

@@ -53,7 +53,7 @@ pub fn cached_word_count() -> Topology {
 
 /// Like [`cached_word_count`]. The stream thread blocks before each line while `gate` is locked for writing.
 pub fn gated_word_count(gate: Arc<tokio::sync::RwLock<()>>) -> Topology {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     builder
         .stream::<Option<String>, String>("lines")
         .flat_map_values(move |line| {
@@ -79,7 +79,7 @@ pub fn word_count_failing(times: u32) -> Topology {
 }
 
 fn word_count_with_check(check: impl Fn(&str) -> Result<(), &'static str> + Send + Sync + 'static) -> Topology {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     builder
         .stream::<Option<String>, String>("lines")
         .try_map_values(move |line: &String| line.split(' ').try_for_each(&check).map(|()| line.clone()))
@@ -115,7 +115,7 @@ impl Processor<String, i64, String, i64> for Count {
 }
 
 pub fn optimized_builder() -> StreamsBuilder {
-    StreamsBuilder::with_config(TopologyConfig {
+    StreamsBuilder::like_kafka_streams_with_config(TopologyConfig {
         optimizations: Optimizations::ALL,
         ..TopologyConfig::default()
     })

@@ -144,7 +144,7 @@ pub fn is_rejected(result: millstream::Result<()>) -> bool {
 }
 
 pub fn topology(define: impl FnOnce(&StreamsBuilder)) -> Topology {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     define(&builder);
     builder.build().unwrap()
 }

@@ -57,7 +57,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
         return Err(USAGE.into());
     };
     let records: i64 = rest.first().map_or(Ok(100_000), |text| text.parse())?;
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     builder.event_time(match order.as_str() {
         "ordered" => EventTime::ordered(),
         "unordered" => EventTime::default(),

@@ -63,7 +63,7 @@ struct Run {
 }
 
 fn topology() -> Result<(Topology, Queryable<String, i64>), BoxError> {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     let counts = builder.stream::<String, i64>(TOPIC).group_by_key().count_with("counts");
     Ok((builder.build()?, counts.queryable()))
 }

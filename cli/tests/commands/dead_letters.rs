@@ -30,7 +30,7 @@ async fn cluster_with_dead_letters() -> MemoryCluster {
     }
     text.flush().unwrap();
 
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     let stream = builder.stream::<String, String>("text");
     stream.try_map_values(|text| text.parse::<i64>()).to("numbers");
     let app = KafkaStreams::builder("parse")

@@ -99,7 +99,7 @@ async fn list_shows_applications_but_no_plain_consumers() {
     assert_eq!(succeed(&cluster, &["list"]), "there are no applications\n");
     write(&cluster, &["a b"]);
     count(&cluster, dir.path()).await;
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     builder.stream::<Option<String>, String>("lines").for_each(|_, _| ());
     let stateless = KafkaStreams::builder("stateless")
         .processing_guarantee(ProcessingGuarantee::AtLeastOnce)

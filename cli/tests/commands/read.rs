@@ -141,7 +141,7 @@ fn topic(cluster: &MemoryCluster, part: &str) -> String {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn windowed_keys_and_ordered_repartition_values_are_unwrapped() {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     builder.event_time(EventTime::ordered());
     let cards = builder
         .stream::<String, i64>("payments")
@@ -172,7 +172,7 @@ async fn windowed_keys_and_ordered_repartition_values_are_unwrapped() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn table_changes_and_foreign_key_messages_are_unwrapped() {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     let payments = builder.table::<String, i64>("payments");
     let _ = payments.group_by(|_, cents| ("all".to_owned(), *cents)).count();
     let shops = builder.table::<String, String>("shops");

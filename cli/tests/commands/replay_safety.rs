@@ -15,7 +15,7 @@ fn cluster(values: &[&str]) -> MemoryCluster {
 
 /// Processes all input; failed records become dead letters.
 async fn process(cluster: &MemoryCluster, define: fn(&KStream<String, String>)) {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     define(&builder.stream("in"));
     run_with_dead_letters(KafkaStreams::builder("shop"), cluster, builder.build().unwrap()).await;
 }

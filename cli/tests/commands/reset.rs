@@ -54,7 +54,7 @@ async fn after_a_reset_everything_is_counted_again_exactly_once() {
 async fn a_reset_rebuilds_the_state_for_a_rejected_change() {
     let (cluster, dir) = (cluster(), tempfile::tempdir().unwrap());
     let run = async |size| {
-        let builder = StreamsBuilder::new();
+        let builder = StreamsBuilder::like_kafka_streams();
         let clicks = builder.stream::<String, i64>("clicks").group_by_key();
         let counts = clicks.windowed_by(TimeWindows::of(days(size))).count_with("per-day");
         counts
@@ -181,7 +181,7 @@ async fn process(cluster: &MemoryCluster, topology: &Topology, protocol: GroupPr
 
 #[tokio::test]
 async fn subscription_topics_of_foreign_key_joins_are_deleted() {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     let [orders, items] = ["orders", "items"].map(|topic| builder.table::<String, String>(topic));
     let (item_of, joined) = (|item: &String| item.clone(), |_: &String, name: &String| name.clone());
     orders.join_on(&items, item_of, joined).to_stream().to("out");
@@ -217,7 +217,7 @@ async fn topic_from_earliest_keeps_the_rows_of_a_table() {
         writer.send_at("tea", 3, 1_000).unwrap();
         writer.flush().unwrap();
     }
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     let prices = builder.table::<String, i64>("prices");
     builder
         .stream::<String, i64>("orders")

@@ -7,7 +7,7 @@ use millstream::prelude::*;
 use millstream_cli::{Exit, Failure};
 
 fn describe(build: impl FnOnce(&StreamsBuilder)) -> String {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     build(&builder);
     builder.build().unwrap().describe()
 }
@@ -21,7 +21,7 @@ fn diff(old: &(impl AsRef<[u8]> + ?Sized), new: &str) -> (Result<Exit, Failure>,
 }
 
 fn clicks(size: u64, grace: u64, retention: u64) -> String {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     let windows = TimeWindows::of(minutes(size)).grace(minutes(grace));
     let grouped = builder.stream::<String, String>("words").group_by_key();
     let store = Materialized::named("clicks").retention(hours(retention));
@@ -50,7 +50,7 @@ fn manifests_give_each_change_a_verdict() {
 #[test]
 fn feature_and_ranking_changes_get_the_verdict_migrated() {
     let version = |horizon: u64, n: Option<usize>| {
-        let builder = StreamsBuilder::new();
+        let builder = StreamsBuilder::like_kafka_streams();
         let mut features = Rolling::<i64>::named("recent");
         let [count] = features.count("payments", [hours(horizon)]);
         let payments = builder.stream::<String, i64>("payments").group_by_key();
@@ -84,7 +84,7 @@ fn feature_and_ranking_changes_get_the_verdict_migrated() {
 
 #[test]
 fn a_manifest_is_compared_with_a_description_by_names_only() {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     count_words(&builder);
     let manifest = builder.build().unwrap().manifest();
     let (outcome, text) = diff(&describe(count_words), &manifest);

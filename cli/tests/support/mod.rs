@@ -21,7 +21,7 @@ pub const APP: &str = "count";
 
 /// Counts words, through a repartition topic, in a store with a changelog.
 pub fn topology() -> Topology {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     builder
         .stream::<Option<String>, String>("lines")
         .flat_map_values(|line| line.split(' ').map(str::to_owned).collect::<Vec<_>>())

@@ -96,7 +96,7 @@ pub(crate) async fn sink<S: SinkSystem>(name: &str) {
 }
 
 async fn start(kafka: &Kafka, attach: impl FnOnce(KafkaStreamsBuilder) -> KafkaStreamsBuilder) -> KafkaStreams {
-    let topology = StreamsBuilder::new();
+    let topology = StreamsBuilder::like_kafka_streams();
     let input = topology.stream::<Option<Vec<u8>>, Vec<u8>>(INPUT);
     input.filter(|_, _| false).to(OUTPUT);
     let builder = KafkaStreams::builder("benchmark")

@@ -59,7 +59,7 @@ impl Kafka {
 pub(crate) async fn serve_if_child(attach: impl FnOnce(KafkaStreamsBuilder, String) -> KafkaStreamsBuilder) {
     let Ok(url) = env::var(URL) else { return };
     tracing_subscriber::fmt().with_ansi(false).init();
-    let topology = StreamsBuilder::new();
+    let topology = StreamsBuilder::like_kafka_streams();
     topology.stream::<Option<Vec<u8>>, Vec<u8>>(INPUT).to(OUTPUT);
     let builder = KafkaStreams::builder("copy")
         .bootstrap_servers(env::var(BOOTSTRAP).unwrap())

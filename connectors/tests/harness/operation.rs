@@ -85,7 +85,7 @@ impl Run {
         cluster.create_topics(&[INPUT], partitions).unwrap();
         cluster.write(INPUT, StringSerde, StringSerde, backlog).unwrap();
         let (topology, outage, dir) = (
-            StreamsBuilder::new(),
+            StreamsBuilder::like_kafka_streams(),
             Arc::new(Outage::default()),
             TempDir::new().unwrap(),
         );

@@ -98,7 +98,7 @@ async fn an_unwritable_kafka_partition_uses_up_no_delivery() {
         .unwrap()
         .create_topics(&[topic], minutes(1))
         .unwrap();
-    let topology = StreamsBuilder::new();
+    let topology = StreamsBuilder::like_kafka_streams();
     topology.stream::<String, String>(TOPIC).for_each(|_, _| {});
     let app = KafkaStreams::builder("app")
         .bootstrap_servers(kafka.bootstrap())

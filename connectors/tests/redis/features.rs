@@ -9,7 +9,7 @@ const DAY: i64 = 86_400_000;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn published_features_expire_by_event_time_and_are_erased() {
-    let (builder, mut features) = (StreamsBuilder::new(), Rolling::<i64>::named("card"));
+    let (builder, mut features) = (StreamsBuilder::like_kafka_streams(), Rolling::<i64>::named("card"));
     features.sum("spent", [days(30)], |cents| *cents);
     let cards = builder.stream::<String, i64>("payments").group_by_key();
     let erasures = builder.stream::<String, i64>("erasures").group_by_key();

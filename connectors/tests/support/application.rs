@@ -86,7 +86,7 @@ impl Application {
     }
 
     pub(crate) async fn start(&self, builder: KafkaStreamsBuilder) -> millstream::Result<KafkaStreams> {
-        let topology = StreamsBuilder::new();
+        let topology = StreamsBuilder::like_kafka_streams();
         topology.stream::<String, Option<String>>(TOPIC).for_each(|_, _| {});
         builder.start_on(self.cluster.clone(), topology.build().unwrap()).await
     }

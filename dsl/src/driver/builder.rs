@@ -123,7 +123,7 @@ impl<'t> DriverBuilder<'t> {
     /// ```
     /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::like_kafka_streams();
     /// builder.stream::<String, i64>("in").merge(&builder.stream("other")).to("out");
     /// let topology = builder.build()?;
     /// let driver = TopologyTestDriver::builder(&topology).max_task_idle(millis(100)).build()?;
@@ -148,7 +148,7 @@ impl<'t> DriverBuilder<'t> {
     /// ```
     /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::like_kafka_streams();
     /// let windows = TimeWindows::of(seconds(10));
     /// let kept = Materialized::named("counts").retention(minutes(1));
     /// let per_window = builder.stream::<String, i64>("in").group_by_key().windowed_by(windows);

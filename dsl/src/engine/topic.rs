@@ -127,7 +127,7 @@ impl TopicRef {
     /// ```
     /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new(); // an exact topology cannot read a pattern
+    /// let builder = StreamsBuilder::like_kafka_streams(); // an exact topology cannot read a pattern
     /// builder.stream::<String, i64>(Consumed::pattern("orders-.*")).to("out");
     /// let topology = builder.build()?;
     /// assert!(topology.subtopologies()[0].sources[0].is_pattern());

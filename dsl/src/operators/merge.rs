@@ -74,7 +74,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     /// Merges the records of both streams, in no particular order between them.
     ///
     /// Merged topics must be co-partitioned before an operator that keeps state by key; call `repartition()` after the
-    /// merge. Otherwise start-up fails in an exact topology. Under `new()`, it fails for `process_keyed`, and for
+    /// merge. Otherwise start-up fails in an exact topology. Under `like_kafka_streams()`, it fails for `process_keyed`, and for
     /// `rolling` and `process_async` unless they already have state. For other operators it warns, because topics
     /// without common keys give right results.
     ///

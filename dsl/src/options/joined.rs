@@ -108,7 +108,7 @@ impl<K: 'static, V: 'static> Joined<K, V> {
     /// an exact or ordered topology, and excludes a grace period. By default, the order of declaration decides.
     ///
     /// Without this option, a record sees its updates if the table's branch is declared first. For `join_many`,
-    /// `exact()` rejects that and `new()` warns.
+    /// `exact()` rejects that and `like_kafka_streams()` warns.
     ///
     /// If the two branches reach the table through different topics, own updates are all those of the same source
     /// record or due work. If they fork in its task, they are those of the record at the fork. The option moves one

@@ -17,6 +17,17 @@ use super::{Consumed, KStream, source_factory};
 
 /// Builds a topology with the DSL. Kafka Streams: `StreamsBuilder`.
 ///
+/// Start a new application with [`exact`](Self::exact). [`like_kafka_streams`](Self::like_kafka_streams) is for ports and
+/// migrations. The two can give different results, so there is no `new` and no `Default`:
+///
+/// ```compile_fail,E0599
+/// millstream_dsl::stream::StreamsBuilder::new();
+/// ```
+///
+/// ```compile_fail,E0599
+/// millstream_dsl::stream::StreamsBuilder::default();
+/// ```
+///
 /// ```
 /// # use millstream_dsl::internal::millstream;
 /// use millstream::prelude::*;
@@ -27,20 +38,22 @@ use super::{Consumed, KStream, source_factory};
 /// assert_eq!(topology.subtopologies().len(), 1);
 /// # Ok::<(), BuildError>(())
 /// ```
-#[derive(Clone, Default)]
+#[derive(Clone)]
 pub struct StreamsBuilder {
     pub(crate) inner: BuilderRef,
 }
 millstream_record::opaque_debug!(StreamsBuilder);
 
 impl StreamsBuilder {
-    /// Starts an empty topology that is compatible with Kafka Streams: it has the same names, formats and defaults.
-    /// Some of those defaults can give wrong results, so prefer [`exact`](Self::exact) for a new application.
+    /// Starts an empty topology with the names, formats and results of Kafka Streams, to port or migrate an application. As
+    /// there, results can depend on the number and speed of the instances, so use [`exact`](Self::exact) for a new one.
+    ///
+    /// Unlike in Kafka Streams, exactly-once and `read_committed` are the defaults.
     ///
     /// ```
     /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::like_kafka_streams();
     /// builder.stream::<String, i64>("in").to("out");
     /// let driver = TopologyTestDriver::new(&builder.build()?)?;
     /// driver.pipe("in", "a".to_owned(), 1i64)?;
@@ -168,7 +181,7 @@ impl StreamsBuilder {
     ///   partitions, as below.
     /// - **It feeds an async operator.** Keep the partitions.
     /// - **The topology is ordered.** Keep the partitions. If only the topic's key serde has changed, and not the
-    ///   store's, this can be just a warning under `new()`.
+    ///   store's, this can be just a warning under `like_kafka_streams()`.
     /// - **The deployment also adds a repartition topic to that sub-topology, or an operator to one of its tables.**
     ///   Deploy the new key encoding alone first.
     ///
@@ -177,27 +190,28 @@ impl StreamsBuilder {
     ///
     /// Start-up cannot see a new encoding while the stores are empty. If two versions then run together, the results of
     /// a key are split.
-    pub fn new() -> Self {
-        Self::default()
+    #[doc(alias = "new")]
+    pub fn like_kafka_streams() -> Self {
+        Self::like_kafka_streams_with_config(TopologyConfig::default())
     }
 
-    /// Starts an empty topology with settings: optimizations, default stores, rolling upgrades. Kafka Streams: `new
-    /// StreamsBuilder(TopologyConfig)` and `build(Properties)`.
+    /// Like [`like_kafka_streams`](Self::like_kafka_streams), with settings: optimizations, default stores, rolling upgrades.
+    /// Kafka Streams: `new StreamsBuilder(TopologyConfig)` and `build(Properties)`.
     ///
     /// ```
     /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
     /// let config = TopologyConfig { optimizations: Optimizations::ALL, ..TopologyConfig::default() };
-    /// let builder = StreamsBuilder::with_config(config);
+    /// let builder = StreamsBuilder::like_kafka_streams_with_config(config);
     /// builder.table_with::<String, i64>("in", "rows").to_stream().to("out");
     /// // The source topic serves as changelog.
     /// assert!(builder.build()?.subtopologies()[0].stores[0].changelog.is_none());
     /// # Ok::<(), BuildError>(())
     /// ```
-    pub fn with_config(config: TopologyConfig) -> Self {
-        let builder = Self::default();
-        builder.inner.borrow_mut().config = config;
-        builder
+    pub fn like_kafka_streams_with_config(config: TopologyConfig) -> Self {
+        let inner = BuilderRef::default();
+        inner.borrow_mut().config = config;
+        Self { inner }
     }
 
     /// Reads the records of a topic as a stream: `builder.stream("topic")`, or with options `Consumed::topic(..)`.
@@ -446,7 +460,7 @@ impl StreamsBuilder {
     /// [late](Consumed::sort_within) its records can be. [`build`](Self::build) refuses whatever else can give a wrong
     /// result, and names the fix or the [`Risk`] to [`accept`](Self::accept).
     ///
-    /// It also differs from [`new`](Self::new) in these details:
+    /// It also differs from [`like_kafka_streams`](Self::like_kafka_streams) in these details:
     ///
     /// - Null keys pass a repartition.
     /// - A versioned store keeps a tombstone with the timestamp of its newest version, so an older update cannot revive
@@ -468,11 +482,12 @@ impl StreamsBuilder {
     /// let _ = clicks.windowed_by(TimeWindows::of(hours(1))).count();
     /// assert!(builder.build().unwrap_err().to_string().contains(".grace("));
     /// ```
+    #[doc(alias = "new")]
     pub fn exact() -> Self {
         Self::exact_with_config(TopologyConfig::default())
     }
 
-    /// Like [`exact`](Self::exact), with the settings of [`with_config`](Self::with_config).
+    /// Like [`exact`](Self::exact), with settings: optimizations, default stores, rolling upgrades.
     ///
     /// ```
     /// # use millstream_dsl::internal::millstream;
@@ -483,7 +498,7 @@ impl StreamsBuilder {
     /// assert!(builder.build().is_err());
     /// ```
     pub fn exact_with_config(config: TopologyConfig) -> Self {
-        let builder = Self::with_config(config);
+        let builder = Self::like_kafka_streams_with_config(config);
         builder.inner.borrow_mut().event_time.exact = true;
         builder.event_time(EventTime::ordered());
         builder

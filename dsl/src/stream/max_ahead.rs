@@ -36,7 +36,7 @@ impl<K, V> Consumed<K, V> {
     /// `INVALID_TIMESTAMP`. If that happens to a changelog record, the instance stops, and the error names the input
     /// record that moved stream time.
     ///
-    /// Under `StreamsBuilder::new()`, the wall clock of the test driver starts at zero. Set `initial_wall_clock_ms`
+    /// Under `StreamsBuilder::like_kafka_streams()`, the wall clock of the test driver starts at zero. Set `initial_wall_clock_ms`
     /// when you test with real dates.
     ///
     /// ```

@@ -157,7 +157,7 @@ impl<K: 'static, V: 'static> Consumed<K, V> {
     /// ```
     /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::like_kafka_streams();
     /// builder.stream(Consumed::<String, i64>::pattern("orders-.*")).to("orders");
     /// let driver = TopologyTestDriver::new(&builder.build()?)?;
     /// driver.input("orders-uk", StringSerde, I64Serde)?.pipe("a", 1)?;
@@ -200,7 +200,7 @@ impl<K: 'static, V: 'static> Consumed<K, V> {
     /// Kafka timestamp is a real date. The source must state [`sort_within`](Self::sort_within) if its order matters, and
     /// a table its [`tombstone_time`](Self::tombstone_time).
     ///
-    /// Under `new()`, a record whose time from `Consumed::event_time` is negative is dropped with a warning, and counts
+    /// Under `like_kafka_streams()`, a record whose time from `Consumed::event_time` is negative is dropped with a warning, and counts
     /// as `invalid_timestamp`. No error handler is called and no dead letter is written.
     ///
     /// ```

@@ -49,7 +49,7 @@ pub fn with_store<S: Handle + 'static, K: 'static, V: 'static>(
         store: None,
         f: f.clone(),
     };
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     let stream = builder.stream::<String, i64>("in");
     stream.process_values_with(supplier, Processing::new().with_store(store));
     let runner = Runner::new(&builder.build()?)?;
@@ -132,7 +132,7 @@ where
         + 'static,
 {
     let f = Arc::new(f);
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     let stream = builder.stream::<String, i64>("in");
     let processing = Processing::new().named("step").with_store(counts());
     let values = stream.process_values_with(move || CallbackProcessor(f.clone()), processing);
@@ -147,7 +147,7 @@ where
     F: Fn(&TransformContext<'_>, &String, Option<&i64>) -> Result<Option<i64>, BoxError> + Send + Sync + 'static,
 {
     let f = Arc::new(f);
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     let table: KTable<String, i64> = builder.table("in");
     let processing = Processing::new().named("step").with_store(counts());
     table

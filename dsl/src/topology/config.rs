@@ -140,7 +140,7 @@ pub enum StoreFormat {
 /// # use millstream_dsl::internal::millstream;
 /// use millstream::prelude::*;
 /// let config = TopologyConfig { optimizations: Optimizations::ALL, ..TopologyConfig::default() };
-/// let builder = StreamsBuilder::with_config(config);
+/// let builder = StreamsBuilder::like_kafka_streams_with_config(config);
 /// let by_length = builder.stream::<String, String>("words").select_key(|_, word| word.len() as i64);
 /// by_length.group_by_key().count().to_stream().to("counts");
 /// by_length.group_by_key().reduce(|all, word| all + word).to_stream().to("texts");

@@ -151,7 +151,7 @@ impl EventTime {
     ///
     /// # What is not ordered
     ///
-    /// This list describes `StreamsBuilder::new()`. An exact topology corrects or rejects these cases, except for a
+    /// This list describes `StreamsBuilder::like_kafka_streams()`. An exact topology corrects or rejects these cases, except for a
     /// table that goes straight to a topic.
     ///
     /// - **An input meets records derived from itself in a store, such as a stream joined with its own re-keyed

@@ -1,4 +1,4 @@
-//! Reports what can give a wrong result: as a warning under `StreamsBuilder::new`, and as an error under `exact`.
+//! Reports what can give a wrong result: as a warning under `StreamsBuilder::like_kafka_streams`, and as an error under `exact`.
 use std::{any::type_name, sync::Arc};
 
 use super::{
@@ -22,7 +22,7 @@ pub(crate) struct Hazard {
     /// The problem and the code that fixes it.
     text: String,
     risk: Option<Risk>,
-    /// What it is under `StreamsBuilder::new`.
+    /// What it is under `StreamsBuilder::like_kafka_streams`.
     severity: Severity,
     /// The source for which the planner can remove it by delaying a table; see `search.rs`.
     pub(super) delay: Option<Arc<str>>,
@@ -59,7 +59,7 @@ impl Hazard {
         }
     }
 
-    /// Creates a hazard that is ordinary behaviour in Kafka Streams, so that `new()` does not warn about it.
+    /// Creates a hazard that is ordinary behaviour in Kafka Streams, so that `like_kafka_streams()` does not warn about it.
     #[track_caller]
     pub(crate) fn if_exact(name: &Arc<str>, text: impl Into<String>) -> Self {
         Self {
@@ -68,7 +68,7 @@ impl Hazard {
         }
     }
 
-    /// Creates a hazard that `new()` rejects too.
+    /// Creates a hazard that `like_kafka_streams()` rejects too.
     pub(super) fn error(name: &Arc<str>, text: impl Into<String>) -> Self {
         Self {
             severity: Severity::Error,

@@ -63,7 +63,7 @@ impl JoinWindows {
     /// ```
     /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::new();
+    /// let builder = StreamsBuilder::like_kafka_streams();
     /// let clicks = builder.stream::<String, String>("clicks");
     /// builder
     ///     .stream::<String, String>("views")

@@ -25,7 +25,7 @@ impl Processor<String, String, String, String> for SchedulesEvery {
 #[test]
 fn punctuation_interval_below_one_millisecond_is_rejected() -> TestResult {
     for interval in [std::time::Duration::ZERO, std::time::Duration::from_micros(999)] {
-        let builder = StreamsBuilder::new();
+        let builder = StreamsBuilder::like_kafka_streams();
         let processing = Processing::new().named("beats");
         let input = builder.stream::<String, String>("in");
         input
@@ -42,7 +42,7 @@ fn punctuation_interval_below_one_millisecond_is_rejected() -> TestResult {
 
 /// Returns the error for the first record, and checks that nothing is written if the handler continues.
 fn first_record_error(build: impl Fn(&StreamsBuilder)) -> Result<ProcessError, Box<dyn Error>> {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     build(&builder);
     let topology = builder.build()?;
     let error = Runner::new(&topology)?.pipe("in", text("k"), text("v")).err();
@@ -85,7 +85,7 @@ fn zero_length_sliding_windows_fail_the_first_record() -> TestResult {
 fn windows_longer_than_their_retention_are_rejected() -> TestResult {
     for duplicates in [false, true] {
         let built = |retention| {
-            let builder = StreamsBuilder::new();
+            let builder = StreamsBuilder::like_kafka_streams();
             builder.stream::<String, String>("in").to("out");
             let store = Store::<String, i64>::window("short", millis(retention), millis(10), duplicates);
             builder.add_state_store(store);

@@ -10,7 +10,7 @@ use super::{support::FnProcessor, *};
 type BuildTopology = fn(&StreamsBuilder, &KStream<String, String>);
 
 fn violations(make: BuildTopology) -> Vec<Violation> {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     make(&builder, &builder.stream(Consumed::topic("in").named("source")));
     builder.build().err().map(|e| e.violations).unwrap_or_default()
 }

@@ -52,7 +52,7 @@ pub(super) const fn infallible(what: &'static str, make: BuildTopology) -> Case 
 
 fn run(case: &Case, mode: FailureMode) -> TestResult {
     let what = format!("{} {mode:?}", case.what);
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     (case.make)(&builder, &builder.stream("in"), mode);
     let topology = builder.build().map_err(|e| format!("{what}: {e}"))?;
     let (topic, value, time) = case.bad;
@@ -262,7 +262,7 @@ impl Processor<String, String, String, String> for FailingInitOrClose {
 fn failure_in_init_or_close_names_the_processor() -> TestResult {
     for mode in [Failing, Panicking] {
         let topology = |start, stop| {
-            let builder = StreamsBuilder::new();
+            let builder = StreamsBuilder::like_kafka_streams();
             let processing = Processing::new().named("it");
             builder
                 .stream::<String, String>("in")
@@ -314,7 +314,7 @@ fn sink_error_names_the_node() -> TestResult {
 
 #[test]
 fn failure_in_a_sink_directly_after_a_source_stops_the_task() -> TestResult {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     let stream = builder.stream::<String, String>("in");
     stream.to(Produced::topic("out").partitioner(PanickingPartitioner).named("it"));
     let runner = Runner::with(&builder.build()?, continuing(), 0)?;
@@ -325,7 +325,7 @@ fn failure_in_a_sink_directly_after_a_source_stops_the_task() -> TestResult {
 
 #[test]
 fn upstream_operator_continues_after_a_sink_failure() -> TestResult {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     let words = builder
         .stream::<String, String>("in")
         .flat_map_values(|line| line.split(' ').map(text).collect::<Vec<_>>());
@@ -347,7 +347,7 @@ fn upstream_operator_continues_after_a_sink_failure() -> TestResult {
 
 #[test]
 fn failure_in_a_timestamp_extractor_stops_the_task() -> TestResult {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     let extractor = TimestampExtractor::custom(|input: ExtractInput<'_, String, String>| {
         check_or_panic(input.value);
         input.timestamp
@@ -568,7 +568,7 @@ fn stream_join_error_names_the_node() -> TestResult {
 #[test]
 fn failure_in_a_delayed_outer_join_result_names_the_join() -> TestResult {
     for mode in [Failing, Panicking] {
-        let builder = StreamsBuilder::new();
+        let builder = StreamsBuilder::like_kafka_streams();
         let (one, two) = (builder.stream::<String, String>("in"), builder.stream("other"));
         let named = StreamJoined::named("it");
         let windows = JoinWindows::of(millis(5));

@@ -29,7 +29,7 @@ type BuildTopology = fn(&StreamsBuilder, &KStream<String, String>);
 
 /// Pipes `good` and then `value`, and expects an error from `node`.
 fn check_value(what: &str, node: &str, value: &str, make: BuildTopology) -> TestResult {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     make(&builder, &builder.stream("in"));
     let topology = builder.build().map_err(|e| format!("{what}: {e}"))?;
     let kind = match value {

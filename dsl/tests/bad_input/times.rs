@@ -62,7 +62,7 @@ fn topology(kind: usize, in_memory: bool) -> Result<Topology, BuildError> {
         },
         ..TopologyConfig::default()
     };
-    let builder = StreamsBuilder::with_config(config);
+    let builder = StreamsBuilder::like_kafka_streams_with_config(config);
     let (one, two): (Stream, Stream) = (builder.stream("one"), builder.stream("two"));
     let groups = one.group_by_key();
     for emit in [EmitStrategy::OnWindowUpdate, EmitStrategy::OnWindowClose] {
@@ -193,7 +193,7 @@ fn extreme_timestamps_do_not_overflow() -> TestResult {
 
 #[test]
 fn window_at_the_maximum_timestamp_has_results() -> TestResult {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     let groups = builder.stream::<String, String>("in").group_by_key();
     let windows = TimeWindows::of(millis(10));
     let results = groups.windowed_by(windows).count().to_stream();
@@ -231,7 +231,7 @@ fn punctuation_at_the_maximum_timestamp_runs_once() -> TestResult {
             Ok(())
         }
     }
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     builder.stream::<String, String>("in").process(|| Ticks(0)).to("out");
     let runner = Runner::new(&builder.build()?)?;
     for time in [i64::MAX, i64::MAX, 0] {
@@ -277,7 +277,7 @@ fn a_late_record_is_dropped_once_for_each_window_that_has_closed() -> TestResult
         }),
     ];
     for (what, dropped, make) in cases {
-        let builder = StreamsBuilder::new();
+        let builder = StreamsBuilder::like_kafka_streams();
         make(&builder.stream("one"), &builder.stream("two"));
         let runner = Runner::new(&builder.build()?)?;
         runner.pipe_at("one", text("k"), text("v"), 1_000)?;

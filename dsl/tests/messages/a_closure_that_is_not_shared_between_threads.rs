@@ -4,7 +4,7 @@ use std::{cell::Cell, rc::Rc};
 use millstream_dsl::prelude::*;
 
 fn main() {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     let seen = Rc::new(Cell::new(0));
     builder
         .stream::<String, String>("in")

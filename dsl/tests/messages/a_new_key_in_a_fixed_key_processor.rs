@@ -15,6 +15,6 @@ impl FixedKeyProcessor<String, String, String> for Rename {
 }
 
 fn main() {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     builder.stream::<String, String>("in").process_values(|| Rename).to("out");
 }

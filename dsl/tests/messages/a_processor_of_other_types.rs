@@ -10,6 +10,6 @@ impl Processor<String, i64, String, i64> for Pass {
 }
 
 fn main() {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     let _: KStream<String, i64> = builder.stream::<String, String>("in").process(|| Pass);
 }

@@ -14,6 +14,6 @@ impl Processor<String, String, String, String> for Pass {
 }
 
 fn main() {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     let _: KStream<String, String> = builder.stream::<String, String>("in").process_values(|| Pass);
 }

@@ -2,6 +2,6 @@
 use millstream_dsl::prelude::*;
 
 fn main() {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     let _ = builder.stream(Consumed::<String, i64>::topic("in").with(StringSerde, StringSerde));
 }

@@ -2,6 +2,6 @@
 use millstream_dsl::prelude::*;
 
 fn main() {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     let _ = builder.stream::<String, String>("in").windowed_by(TimeWindows::of(seconds(1))).count();
 }

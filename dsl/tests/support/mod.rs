@@ -22,7 +22,7 @@ pub(crate) fn text(s: &str) -> String {
 }
 
 pub(crate) fn topology(define: impl FnOnce(&StreamsBuilder)) -> Topology {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     define(&builder);
     builder.build().unwrap()
 }

@@ -79,7 +79,7 @@ impl AsyncProcessor<i64, i64> for Service {
 }
 
 fn build(pipeline: impl FnOnce(Stream) -> Stream) -> Result<Topology, BuildError> {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     pipeline(builder.stream("in")).to("out");
     builder.build()
 }

@@ -23,7 +23,7 @@ fn assert_violations_at_line(line: u32, built: Result<Topology, BuildError>) {
 #[track_caller]
 #[expect(clippy::type_complexity, reason = "the signature types the closures of the callers")]
 fn rejects<T>(define: fn(&StreamsBuilder, &KStream<String, Opaque>, &KTable<String, String>) -> T) {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     let stream = builder.stream::<String, String>("in").map_values(|_| Opaque);
     define(&builder, &stream, &builder.table_with("rows", "rows"));
     assert_violations_at_line(std::panic::Location::caller().line(), builder.build());
@@ -63,7 +63,7 @@ fn every_violation_names_the_line_that_caused_it() {
 
 #[test]
 fn missing_serde_error_suggests_code_that_fixes_the_build() {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     let stream = builder.stream::<String, String>("in");
     stream.map_values(|_| Some(Opaque)).to("one");
     stream.map_values(|text| vec![(text.clone(), Opaque)]).to("many");

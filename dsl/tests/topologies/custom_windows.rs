@@ -32,7 +32,7 @@ impl Windows for LocalDays {
 }
 
 fn daily_counts(emit: EmitStrategy) -> Result<Vec<(String, i64)>, Box<dyn std::error::Error>> {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     let days = builder
         .stream::<String, i64>("payments")
         .group_by_key()

@@ -16,7 +16,7 @@ millstream_dsl::json_serde!(Parity, Total<i64>);
 
 #[test]
 fn json_serde_type_is_serialized_as_json_in_repartition_topics_stores_and_sinks() -> TestResult {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     let groups = builder.stream::<String, i64>("in").group_by(|_, n| Parity(n % 2));
     let totals = groups.aggregate(Total::<i64>::default, |_, n, total| Total { sum: total.sum + n });
     totals.filter(|_, total| total.sum < 4).to_stream().to("out");
@@ -36,7 +36,7 @@ fn check_default_serde<T: DefaultSerde + Copy + Debug + PartialEq + Send + Sync 
     value: T,
     bytes: &[u8],
 ) -> TestResult {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     let values = builder.stream::<String, i64>("in").map(move |_, _| (value, value));
     let latest = values.group_by_key().reduce_with(|_, new| *new, "rows");
     latest.to_stream().to("out");
@@ -83,7 +83,7 @@ fn every_primitive_type_has_a_serde() -> TestResult {
 
 #[test]
 fn a_default_serde_set_after_a_primitive_type_is_used_still_applies() -> TestResult {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     let numbers = builder.stream::<String, i64>("in");
     numbers.map_values(|n| n.unsigned_abs()).to("out");
     numbers.flat_map_values(|_| [Some(8_u64), None]).to("out");
@@ -99,7 +99,7 @@ fn a_default_serde_set_after_a_primitive_type_is_used_still_applies() -> TestRes
 
 #[test]
 fn a_foreign_key_join_stores_a_primitive_result() -> TestResult {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     let (orders, names) = (
         builder.table::<String, String>("orders"),
         builder.table::<String, String>("names"),

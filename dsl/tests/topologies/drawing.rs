@@ -5,7 +5,7 @@ use millstream_dsl::prelude::*;
 use crate::support::{TestResult, input};
 
 fn counts_by_value() -> StreamsBuilder {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     input::<String>(&builder)
         .group_by(|_, v| v.clone())
         .count_with("totals")
@@ -51,7 +51,7 @@ fn mermaid_draws_a_repartition_topic_once_between_its_subtopologies() -> TestRes
 
 #[test]
 fn mermaid_escapes_special_characters_in_a_topic_pattern() -> TestResult {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     builder.stream(Consumed::<String, String>::pattern("a\"#b")).to("out");
     assert!(builder.build()?.describe_mermaid().contains("([\"a#quot;#35;b\"])"));
     Ok(())

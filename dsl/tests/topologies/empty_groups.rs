@@ -87,7 +87,7 @@ fn other_aggregations_of_the_grouping_keep_their_empty_groups() {
 
 #[test]
 fn a_topology_with_the_old_values_of_kafka_streams_is_rejected() {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     let groups = builder.table::<String, i64>("in").group_by(|_, n| (*n, *n));
     let _rows = groups.delete_empty_groups().count();
     assert!(builder.build().err().unwrap().to_string().contains("exact()"));
@@ -95,7 +95,7 @@ fn a_topology_with_the_old_values_of_kafka_streams_is_rejected() {
 
 #[test]
 fn a_versioned_store_is_rejected() {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     let store = Materialized::named("rows").versioned(days(1));
     let _rows = grouped(&builder).delete_empty_groups().count_with(store);
     assert!(

@@ -20,7 +20,7 @@ fn fail_if_bad(v: &String) -> Result<String, String> {
 
 #[test]
 fn a_failing_branch_is_dropped_and_its_siblings_still_run() -> TestResult {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     let stream = builder.stream::<String, String>("in");
     stream.map_values(|v| format!("{v}0")).to("before");
     stream.try_map_values(fail_if_bad).to("failing");
@@ -36,7 +36,7 @@ fn a_failing_branch_is_dropped_and_its_siblings_still_run() -> TestResult {
 
 #[test]
 fn flat_map_continues_after_a_downstream_failure() -> TestResult {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     let words = input::<String>(&builder).flat_map_values(|v| v.split(' ').map(str::to_owned).collect::<Vec<_>>());
     words.try_map_values(fail_if_bad).to("out");
     let runner = Runner::with(&builder.build()?, continuing(), 0)?;
@@ -51,7 +51,7 @@ fn flat_map_continues_after_a_downstream_failure() -> TestResult {
 
 #[test]
 fn a_panic_is_an_error_of_its_operator() -> TestResult {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     let stream = builder.stream::<String, i64>("in");
     stream
         .map_values(|v| if *v == 0 { panic!("no zero") } else { 10 / v })
@@ -76,7 +76,7 @@ fn a_panic_is_an_error_of_its_operator() -> TestResult {
 
 #[test]
 fn the_default_handler_fails_and_reports_the_operator_and_the_cause() -> TestResult {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     input::<String>(&builder)
         .try_map_values_with(fail_if_bad, "parse")
         .to("out");
@@ -90,7 +90,7 @@ fn the_default_handler_fails_and_reports_the_operator_and_the_cause() -> TestRes
 
 #[test]
 fn dead_letter_has_the_source_bytes_topic_partition_and_offset() -> TestResult {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     let upper = builder.stream::<String, String>("in").map_values(|v| v.to_uppercase());
     upper
         .try_map_values(|v| if v == "BAD" { Err("no") } else { Ok(v.clone()) })
@@ -120,7 +120,7 @@ fn dead_letter_has_the_source_bytes_topic_partition_and_offset() -> TestResult {
 
 #[test]
 fn dead_letter_after_a_repartition_names_the_repartition_topic() -> TestResult {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     let moved = input::<String>(&builder)
         .select_key(|_, v| v.clone())
         .repartition_with(Repartitioned::named("r"));
@@ -136,7 +136,7 @@ fn dead_letter_after_a_repartition_names_the_repartition_topic() -> TestResult {
 
 #[test]
 fn null_requires_an_option_type() -> TestResult {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     builder.stream::<String, String>("strict").to("out");
     builder.stream::<Option<String>, Option<String>>("nullable").to("out");
     let runner = Runner::new(&builder.build()?)?;
@@ -151,7 +151,7 @@ fn null_requires_an_option_type() -> TestResult {
 
 #[test]
 fn an_undeserializable_record_is_dropped_and_does_not_advance_stream_time() -> TestResult {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     builder.stream::<String, i64>("in").to("out");
     let handlers = Handlers {
         deserialization: Arc::new(LogAndContinue),
@@ -167,7 +167,7 @@ fn an_undeserializable_record_is_dropped_and_does_not_advance_stream_time() -> T
 
 #[test]
 fn negative_timestamps_fail_or_are_skipped() -> TestResult {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     builder.stream::<String, i64>("strict").to("out");
     builder
         .stream(Consumed::<String, i64>::topic("skipping").timestamps(TimestampExtractor::LogAndSkip))
@@ -196,7 +196,7 @@ impl ProcessingHandler for CheckingHandler {
 
 #[test]
 fn handler_receives_the_source_topic_partition_offset_and_bytes() -> TestResult {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     input::<String>(&builder).try_map_values(fail_if_bad).to("out");
     let handlers = Handlers {
         processing: Arc::new(CheckingHandler(Some((b"k", b"bad")))),
@@ -212,7 +212,7 @@ fn handler_receives_the_source_topic_partition_offset_and_bytes() -> TestResult 
 
 #[test]
 fn a_handler_does_not_see_the_source_bytes_of_an_earlier_record() -> TestResult {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     let numbers = builder.stream::<String, i64>("in");
     numbers
         .try_map_values(|n| if *n == 7 { Err("seven") } else { Ok(*n) })
@@ -253,7 +253,7 @@ fn unsendable_dead_letter_stops_the_task_despite_the_handler() -> TestResult {
             StringSerde.deserialize(bytes)
         }
     }
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     let words = builder.stream::<String, String>("in").filter(|_, _| true);
     words.to(Produced::topic("out").value_serde(FailingSerde));
     let collector = Rc::new(FailsFirstSend::default());
@@ -287,7 +287,7 @@ fn serde_panic_goes_to_the_exception_handler() -> TestResult {
             StringSerde.deserialize(bytes)
         }
     }
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     let consumed = Consumed::topic("in").with(StringSerde, PanickingSerde);
     builder
         .stream::<String, String>(consumed)
@@ -331,7 +331,7 @@ impl Serde<i64> for SmallSerde {
 
 #[test]
 fn wrong_value_type_stops_the_task_despite_the_production_handler() -> TestResult {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     input::<i64>(&builder).to(Produced::topic("out").with(StringSerde, SmallSerde));
     let handlers = Handlers {
         production: Arc::new(LogAndContinue),
@@ -361,15 +361,15 @@ impl Serde<i64> for UnavailableSerde {
 
 #[test]
 fn unavailable_serde_never_skips_a_record() -> TestResult {
-    let read = StreamsBuilder::new();
+    let read = StreamsBuilder::like_kafka_streams();
     read.stream(Consumed::topic("in").with(StringSerde, UnavailableSerde))
         .to("out");
-    let write = StreamsBuilder::new();
+    let write = StreamsBuilder::like_kafka_streams();
     write
         .stream::<String, i64>("in")
         .map_values(|n| n + 1)
         .to(Produced::topic("out").with(StringSerde, UnavailableSerde));
-    let store = StreamsBuilder::new();
+    let store = StreamsBuilder::like_kafka_streams();
     store
         .stream::<String, i64>("in")
         .group_by_key()

@@ -27,7 +27,7 @@ fn header_counts(runner: &Runner, topic: &str) -> Vec<usize> {
 
 #[test]
 fn added_header_is_visible_to_later_sibling_nodes() -> TestResult {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     let numbers = builder.stream::<String, i64>("in");
     numbers.to("before");
     numbers.process(|| FnProcessor(add_header)).to("marked");
@@ -43,7 +43,7 @@ fn added_header_is_visible_to_later_sibling_nodes() -> TestResult {
 
 #[test]
 fn a_header_added_to_a_derived_record_does_not_reach_the_original() -> TestResult {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     let numbers = builder.stream::<String, i64>("in");
     let doubled = numbers.map_values(|n| n * 2);
     doubled.process(|| FnProcessor(add_header)).to("marked");
@@ -60,7 +60,7 @@ fn a_header_added_to_a_derived_record_does_not_reach_the_original() -> TestResul
 
 #[test]
 fn each_result_of_flat_map_values_has_its_own_headers() -> TestResult {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     let twice = builder.stream::<String, i64>("in").flat_map_values(|n| vec![*n, *n]);
     twice.process(|| FnProcessor(add_header)).to("marked");
     let runner = Runner::new(&builder.build()?)?;
@@ -80,7 +80,7 @@ fn trace(record: &OutputRecord<String, i64>) -> String {
 /// result has passed through a store, a record cache or a suppression buffer.
 #[test]
 fn trace_headers_survive_stateful_operators() -> TestResult {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     let input = builder.stream::<String, i64>("in").group_by_key();
     input.count().to_stream().to("counts");
     let minute = TimeWindows::of(minutes(1)).grace(seconds(0));

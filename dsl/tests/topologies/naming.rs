@@ -6,7 +6,7 @@ use crate::support::TestResult;
 
 #[test]
 fn explicit_names_still_advance_the_generated_name_counter() -> TestResult {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     let source = builder.stream(Consumed::<String, String>::topic("in").named("my-source"));
     let mapped = source
         .filter_with(|_, _| true, "my-filter")
@@ -45,7 +45,7 @@ Topologies:
 
 #[test]
 fn adjacent_nodes_are_listed_in_java_set_order() -> TestResult {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     let stream = builder.stream::<String, String>("in");
     for topic in ["o0", "out", "o2"] {
         stream.map_values(Clone::clone).to(topic);
@@ -58,7 +58,7 @@ fn adjacent_nodes_are_listed_in_java_set_order() -> TestResult {
 
 #[test]
 fn source_topics_are_listed_in_java_set_order() -> TestResult {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     let stream = builder.stream(Consumed::<String, String>::topics(["z", "a", "m"]));
     stream.to_dynamic_with(|_, v| v.clone(), Produced::options().named("dyn"));
     let topology = builder.build()?;
@@ -84,7 +84,7 @@ Topologies:
 
 #[test]
 fn a_repartition_topic_splits_the_topology() -> TestResult {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     let stream = builder.stream::<String, String>("in");
     stream
         .repartition_with(Repartitioned::named("again").partitions(1))
@@ -118,7 +118,7 @@ Topologies:
 
 #[test]
 fn streams_of_the_same_topic_share_a_source_node() -> TestResult {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     builder.stream::<String, String>("in").to("a");
     builder.stream::<String, String>("in").to("b");
     let topology = builder.build()?;
@@ -130,7 +130,7 @@ fn streams_of_the_same_topic_share_a_source_node() -> TestResult {
 #[test]
 fn build_error_lists_every_violation_with_its_operator() {
     struct Opaque;
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     let stream = builder.stream::<String, String>("in");
     stream.filter_with(|_, _| true, "same").to("a");
     stream.filter_with(|_, _| true, "same").to("b");
@@ -154,7 +154,7 @@ fn build_error_lists_every_violation_with_its_operator() {
 #[test]
 fn fingerprint_changes_only_if_the_topology_changes() -> TestResult {
     let make = |extra: bool| {
-        let builder = StreamsBuilder::new();
+        let builder = StreamsBuilder::like_kafka_streams();
         let stream = builder.stream::<String, String>("in");
         if extra {
             stream.filter(|_, _| true).to("out")

@@ -88,7 +88,7 @@ fn a_key_whose_serde_is_known_only_in_build_is_checked_too() {
 #[test]
 fn dropping_null_keys_keeps_the_generated_names_and_the_results() {
     let positive = |key: &String, n: &i64| (*n > 0).then(|| key.clone());
-    let (old, new) = (StreamsBuilder::new(), StreamsBuilder::exact());
+    let (old, new) = (StreamsBuilder::like_kafka_streams(), StreamsBuilder::exact());
     old.event_time(EventTime::ordered());
     old.stream("in").group_by(positive).count().to_stream().to("out");
     let keyed = new.stream("in").select_key(positive).drop_null_keys_with("with-key");

@@ -27,7 +27,7 @@ impl Serde<i64> for CountingSerde {
 #[test]
 fn timestamp_extractor_does_not_cause_a_second_deserialization() -> TestResult {
     let reads = Arc::new(AtomicU32::new(0));
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     let time = TimestampExtractor::custom(|record| *record.value);
     let consumed = Consumed::<String, i64>::topics(["one", "two"]);
     let consumed = consumed.value_serde(CountingSerde(reads.clone())).timestamps(time);
@@ -46,7 +46,7 @@ fn timestamp_extractor_does_not_cause_a_second_deserialization() -> TestResult {
 #[test]
 fn a_full_cache_is_flushed_in_the_middle_of_a_record() -> TestResult {
     let counts = |cache_bytes| -> Result<Vec<i64>, Box<dyn std::error::Error>> {
-        let builder = StreamsBuilder::new();
+        let builder = StreamsBuilder::like_kafka_streams();
         let words = builder.stream::<String, String>("lines");
         let words = words.flat_map_values(|line| line.split(' ').map(str::to_owned).collect::<Vec<_>>());
         words.group_by_key().count().to_stream().to("counts");

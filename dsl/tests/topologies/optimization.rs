@@ -11,7 +11,7 @@ use millstream_state::StoreBackend;
 use crate::support::{FnProcessor, TestResult, text, values};
 
 fn optimizing_builder() -> StreamsBuilder {
-    StreamsBuilder::with_config(TopologyConfig {
+    StreamsBuilder::like_kafka_streams_with_config(TopologyConfig {
         optimizations: Optimizations::ALL,
         ..TopologyConfig::default()
     })
@@ -98,7 +98,7 @@ fn optimized_self_join_uses_one_store_and_emits_all_pairs() -> TestResult {
 
 #[test]
 fn stores_use_the_default_backend_unless_overridden() -> TestResult {
-    let builder = StreamsBuilder::with_config(TopologyConfig {
+    let builder = StreamsBuilder::like_kafka_streams_with_config(TopologyConfig {
         default_backend: StoreBackend::InMemory,
         store_format: StoreFormat::Headers,
         ..TopologyConfig::default()

@@ -36,7 +36,7 @@ fn order(customer: u32, cents: i64) -> Order {
 
 #[test]
 fn streams_groupings_and_joins_use_the_default_serde() -> TestResult {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     let orders = builder.stream::<String, Order>("orders");
     let customers = builder.table::<CustomerId, Customer>("customers");
     let by_customer = orders.select_key(|_, order| order.customer.clone());
@@ -85,7 +85,7 @@ fn windows_stores_and_nullable_values_use_the_default_serde() -> TestResult {
         }
         Ok(ctx.forward(record.with_value(&before))?)
     }
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     let orders = builder.stream::<CustomerId, Option<Order>>("orders");
     let last = Processing::new().with_store(Store::<CustomerId, Order>::key_value("last"));
     orders.process_with(|| FnProcessor(previous_order), last).to("before");
@@ -108,7 +108,7 @@ fn windows_stores_and_nullable_values_use_the_default_serde() -> TestResult {
 
 #[test]
 fn a_serde_can_be_registered_or_overridden_after_the_type_is_used() -> TestResult {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     let numbers = builder.stream::<String, i64>("in");
     numbers.map_values(|cents| order(1, *cents)).to("orders");
     numbers.map_values(|_| CustomerId(7)).to("customers");

@@ -27,7 +27,7 @@ impl Processor<String, String, String, i64> for Count {
 
 #[test]
 fn a_processor_counts_in_its_store() -> TestResult {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     let store = Store::<String, i64>::key_value("counts");
     input::<String>(&builder)
         .process_with(Count::default, Processing::new().with_store(store))
@@ -45,7 +45,7 @@ fn a_processor_counts_in_its_store() -> TestResult {
 
 #[test]
 fn unconnected_or_mistyped_store_fails_in_init() -> TestResult {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     builder.add_state_store(Store::<String, i64>::key_value("counts"));
     builder.stream::<String, String>("in").process(Count::default).to("out");
     let error = Runner::new(&builder.build()?).expect_err("not connected").to_string();
@@ -54,7 +54,7 @@ fn unconnected_or_mistyped_store_fails_in_init() -> TestResult {
         "{error}"
     );
 
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     builder.add_state_store(Store::<String, String>::key_value("counts"));
     let processing = Processing::new().store("counts");
     input::<String>(&builder)
@@ -81,7 +81,7 @@ impl<S: Handle + 'static> Processor<String, String, String, String> for StoreOpe
 }
 
 fn open_store_as<S: Handle + 'static>(store: Store<String, i64>) -> Result<(), Box<dyn std::error::Error>> {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     let processing = Processing::new().with_store(store);
     let opens = || StoreOpener::<S>(std::marker::PhantomData);
     input::<String>(&builder).process_with(opens, processing).to("out");
@@ -184,7 +184,7 @@ impl Processor<String, String, String, String> for Tick {
 
 #[test]
 fn stream_time_punctuations_skip_missed_intervals_and_stay_aligned() -> TestResult {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     input::<String>(&builder)
         .process(|| Tick::new(PunctuationType::StreamTime, 0))
         .to("out");
@@ -201,7 +201,7 @@ fn stream_time_punctuations_skip_missed_intervals_and_stay_aligned() -> TestResu
 
 #[test]
 fn wall_clock_punctuations_begin_one_interval_later_and_can_be_cancelled() -> TestResult {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     input::<String>(&builder)
         .process(|| Tick::new(PunctuationType::WallClock, 2))
         .to("out");
@@ -226,7 +226,7 @@ fn forward_to_child(
 
 #[test]
 fn forward_to_selects_the_named_child_and_rejects_an_unknown_name() -> TestResult {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     let routed = input::<String>(&builder).process(|| FnProcessor(forward_to_child));
     routed.to(Produced::topic("left-topic").named("left"));
     routed.to(Produced::topic("right-topic").named("right"));
@@ -248,7 +248,7 @@ fn subtract_2_ms(
 
 #[test]
 fn a_negative_timestamp_cannot_be_forwarded() -> TestResult {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     input::<String>(&builder)
         .process(|| FnProcessor(subtract_2_ms))
         .to("out");

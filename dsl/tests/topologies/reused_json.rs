@@ -49,7 +49,7 @@ fn a_rekeyed_record_has_only_the_fields_of_its_type() -> TestResult {
 
 #[test]
 fn a_foreign_key_join_serializes_a_row_only_to_store_it() -> TestResult {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     let (payments, shops) = (
         builder.table::<String, Payment>("in"),
         builder.table::<String, String>("shops"),

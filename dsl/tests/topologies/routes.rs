@@ -8,7 +8,7 @@ struct Key {
 millstream_dsl::json_serde!(Key);
 
 fn repartitioned(event_time: EventTime) -> Result<Topology, BuildError> {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     builder.event_time(event_time);
     builder.stream::<Key, i64>("in").repartition().to("out");
     builder.build()

@@ -5,7 +5,7 @@ use crate::support::{TestResult, input};
 
 #[test]
 fn filter_map_drops_none_and_only_a_new_key_repartitions() -> TestResult {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     let numbers = input::<String>(&builder).filter_map_values(|text| text.parse::<i64>().ok());
     numbers.group_by_key().count().to_stream().to("numbers");
     let positive = numbers.filter_map(|_, n| (*n > 0).then(|| (n.to_string(), *n)));
@@ -23,7 +23,7 @@ fn filter_map_drops_none_and_only_a_new_key_repartitions() -> TestResult {
 
 #[test]
 fn event_time_comes_from_the_value() -> TestResult {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     builder
         .stream::<String, _>(Consumed::topic("in").event_time(|seconds: &i64| seconds * 1_000))
         .to("out");
@@ -35,7 +35,7 @@ fn event_time_comes_from_the_value() -> TestResult {
 
 #[test]
 fn topic_names_may_be_computed_and_as_ref_stays_unambiguous() -> TestResult {
-    let (builder, name) = (StreamsBuilder::new(), "orders".to_owned());
+    let (builder, name) = (StreamsBuilder::like_kafka_streams(), "orders".to_owned());
     let stream = builder.stream::<String, i64>(format!("{name}-in"));
     stream.to(name.clone());
     stream.to(name.as_ref());

@@ -46,7 +46,7 @@ const ORDER_SENSITIVE: [Operator; 8] = [
 ];
 
 fn warnings(event_time: EventTime, input: fn(&StreamsBuilder) -> Stream, operators: &[Operator]) -> Vec<String> {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     builder.event_time(event_time);
     let input = input(&builder);
     operators.iter().for_each(|operator| operator(&builder, &input));
@@ -136,7 +136,7 @@ fn store_shared_by_async_results_and_other_records_causes_a_warning() {
     ];
     for (n, define) in uses.into_iter().enumerate() {
         for repartitions in [false, true] {
-            let builder = StreamsBuilder::new();
+            let builder = StreamsBuilder::like_kafka_streams();
             builder.event_time(EventTime::ordered());
             let echo = |call: Call<String, i64>| async move { Ok::<_, BoxError>(call.value) };
             let called = builder.stream("in").map_values_async(echo, Async::named("echo"));

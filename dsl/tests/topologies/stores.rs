@@ -26,7 +26,7 @@ fn run_lookups(store: Store<String, i64>, lookups: Lookups) -> Result<Vec<String
             Ok(())
         }
     }
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     input::<String>(&builder)
         .process_values_with(move || LookupProcessor(lookups), Processing::new().with_store(store))
         .to("out");

@@ -32,7 +32,7 @@ fn events(seed: u64, disorder: i64) -> Vec<Event> {
 }
 
 fn topology(define: impl FnOnce(&StreamsBuilder, Stream, Stream) -> Stream) -> Topology {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     define(&builder, builder.stream("a"), builder.stream("b")).to("out");
     builder.build().unwrap()
 }
@@ -322,7 +322,7 @@ fn counted_and_late_records_add_up_to_the_input() {
 #[test]
 fn unordered_close_when_idle_and_unconnected_late_streams_are_rejected() {
     let error = |define: fn(&StreamsBuilder, Stream)| {
-        let builder = StreamsBuilder::new();
+        let builder = StreamsBuilder::like_kafka_streams();
         builder.event_time(idle());
         define(&builder, builder.stream("a"));
         builder.build().err().unwrap().to_string()

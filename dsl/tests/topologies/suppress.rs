@@ -40,7 +40,7 @@ fn update_stays_buffered_if_the_handler_continues_on_a_full_buffer() -> TestResu
 
 #[test]
 fn a_join_sees_the_old_value_while_updates_are_suppressed() -> TestResult {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     let held = builder
         .table::<String, i64>("in")
         .suppress(Suppressed::until_time_limit(millis(100), BufferConfig::unbounded()));
@@ -95,7 +95,7 @@ fn emitted_update_keeps_its_own_timestamp() -> TestResult {
 
 #[test]
 fn until_window_closes_needs_an_upstream_windowed_aggregation() -> TestResult {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     let key = TimeWindowedSerde::new(StringSerde, 10);
     let table = builder.table(Consumed::topic("in").with(key, I64Serde));
     let _ = table.suppress(Suppressed::until_window_closes(BufferConfig::unbounded()).named("held"));
@@ -109,7 +109,7 @@ fn until_window_closes_needs_an_upstream_windowed_aggregation() -> TestResult {
 
 #[test]
 fn a_session_is_final_when_its_gap_and_grace_have_passed() -> TestResult {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     builder
         .stream::<String, i64>("in")
         .group_by_key()

@@ -15,7 +15,7 @@ fn written_to(runner: &Runner, part: &str) -> Vec<Written> {
 
 #[test]
 fn global_table_has_no_task_and_does_not_advance_stream_time() -> TestResult {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     let table = builder.global_table::<String, String>("table");
     builder
         .stream::<String, String>("in")
@@ -33,7 +33,7 @@ fn global_table_has_no_task_and_does_not_advance_stream_time() -> TestResult {
 
 #[test]
 fn a_global_table_cannot_be_versioned() {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     let _ = builder.global_table_with("table", Materialized::<String, String>::named("t").versioned(hours(1)));
     let rejected = builder.build().err().map(|e| e.to_string()).unwrap_or_default();
     assert!(rejected.contains("cannot be versioned"), "{rejected}");
@@ -41,7 +41,7 @@ fn a_global_table_cannot_be_versioned() {
 
 #[test]
 fn a_panic_in_a_key_selector_goes_to_the_handler() -> TestResult {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     let table = builder.global_table::<String, String>("table");
     builder
         .stream::<String, String>("in")
@@ -62,7 +62,7 @@ fn a_panic_in_a_key_selector_goes_to_the_handler() -> TestResult {
 }
 
 fn join_runner(joined: TableJoined<String, String>) -> Result<Runner, Box<dyn Error>> {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     let left = builder.table::<String, String>("left");
     let right = builder.table::<String, String>("right");
     left.join_on_with(
@@ -170,7 +170,7 @@ fn versioned_table(builder: &StreamsBuilder, topic: &'static str) -> millstream_
 
 #[test]
 fn versioned_lookups_work_through_filters_and_mappings() -> TestResult {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     let table = versioned_table(&builder, "table")
         .filter(|_, v| v != "hidden")
         .map_values(|v| v.to_uppercase());
@@ -192,7 +192,7 @@ fn versioned_lookups_work_through_filters_and_mappings() -> TestResult {
 
 #[test]
 fn out_of_order_updates_of_versioned_tables_change_no_join_result() -> TestResult {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     let left = versioned_table(&builder, "left");
     let right = versioned_table(&builder, "right");
     left.join_on(&right, |v| v.clone(), |v, vo| format!("{v}+{vo}"))
@@ -212,14 +212,14 @@ fn out_of_order_updates_of_versioned_tables_change_no_join_result() -> TestResul
 
 #[test]
 fn a_versioned_table_needs_a_name_and_cannot_be_suppressed() {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     builder
         .table_with("table", Materialized::<String, String>::new().versioned(hours(1)))
         .to_stream()
         .to("out");
     let rejected = builder.build().err().map(|e| e.to_string()).unwrap_or_default();
     assert!(rejected.contains("needs a name"), "{rejected}");
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     versioned_table(&builder, "table")
         .filter(|_, _| true)
         .suppress(Suppressed::until_time_limit(millis(10), BufferConfig::unbounded()))

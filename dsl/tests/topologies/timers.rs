@@ -9,7 +9,7 @@ use crate::support::{continuing, driver_with, row_count};
 type Stream = KStream<String, i64>;
 
 fn topology(define: impl FnOnce(Stream) -> Stream) -> Topology {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     define(builder.stream("in")).to("out");
     builder.build().unwrap()
 }

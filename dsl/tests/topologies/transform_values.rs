@@ -25,7 +25,7 @@ impl ValueTransformer<String, String, String> for Describe {
 
 #[test]
 fn a_transformer_sees_deletions_and_the_timestamp_and_offset_of_each_update() -> TestResult {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     let table = builder.table::<String, String>("in").transform_values(|| Describe);
     assert_eq!(table.name(), "KTABLE-TRANSFORMVALUES-0000000003");
     table.to_stream().to("out");
@@ -39,7 +39,7 @@ fn a_transformer_sees_deletions_and_the_timestamp_and_offset_of_each_update() ->
 
 #[test]
 fn lookup_calls_the_transformer_even_for_a_missing_row() -> TestResult {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     let table = builder.table::<String, String>("table").transform_values(|| Describe);
     input::<String>(&builder)
         .join(&table, |v, row| format!("{v}: {row}"))
@@ -82,7 +82,7 @@ fn calls() -> Processing {
 
 /// Returns the history of a downstream aggregation. For example, `+1-1+2` means: added 1, subtracted 1, added 2.
 fn aggregation_history(materialized: Materialized<String, i64>) -> Result<Vec<String>, Box<dyn Error>> {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     builder
         .table::<String, String>("in")
         .transform_values_with(CallCounter::default, calls(), materialized)

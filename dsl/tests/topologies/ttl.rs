@@ -153,7 +153,7 @@ fn a_ttl_by_clock_ignores_event_time() {
 #[test]
 fn invalid_ttl_settings_fail_the_build() {
     let rejects = |text: &str, define: fn(&StreamsBuilder)| {
-        let builder = StreamsBuilder::new();
+        let builder = StreamsBuilder::like_kafka_streams();
         define(&builder);
         let error = builder.build().map(drop).unwrap_err().to_string();
         assert!(error.contains(text), "{error}");

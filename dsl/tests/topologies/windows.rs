@@ -20,7 +20,7 @@ fn expected_counts(records: &[i64], difference: i64) -> BTreeMap<i64, i64> {
 
 /// Pipes records with these timestamps, interleaved with records of another key. Returns the count per window start.
 fn actual_counts(records: &[i64], difference: i64) -> Result<BTreeMap<i64, i64>, Box<dyn Error>> {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     let windows = SlidingWindows::of(millis(difference.unsigned_abs())).grace(seconds(10));
     let counts = input::<i64>(&builder).group_by_key().windowed_by(windows).count();
     counts
@@ -89,7 +89,7 @@ fn sliding_windows_near_the_maximum_timestamp_do_not_overflow() -> TestResult {
     let counts = actual_counts(&[i64::MAX - 20, i64::MAX - 12], 10)?;
     assert_eq!(counts.get(&(i64::MAX - 22)), Some(&2));
     let eternal = SlidingWindows::of(millis(1 << 61)).grace(millis(1 << 61));
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     let counts = input::<i64>(&builder).group_by_key().windowed_by(eternal).count();
     counts
         .to_stream()
@@ -103,7 +103,7 @@ fn sliding_windows_near_the_maximum_timestamp_do_not_overflow() -> TestResult {
 
 #[test]
 fn cogrouping_a_stream_twice_replaces_its_aggregator() -> TestResult {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     let numbers = builder.stream::<String, i64>("in").group_by_key();
     numbers
         .cogroup(|_, n, sum: i64| sum + n)
@@ -119,7 +119,7 @@ fn cogrouping_a_stream_twice_replaces_its_aggregator() -> TestResult {
 
 #[test]
 fn cogroup_aggregator_deletes_on_none_and_its_error_names_the_operator() -> TestResult {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     let numbers = builder.stream::<String, i64>("in").group_by_key();
     let sums = numbers.try_cogroup(|_, n, sum: i64| match n {
         0 => Err("zero"),
@@ -144,7 +144,7 @@ fn cogroup_aggregator_deletes_on_none_and_its_error_names_the_operator() -> Test
 
 #[test]
 fn record_of_any_cogrouped_stream_merges_adjacent_sessions() -> TestResult {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     let numbers = builder.stream::<String, i64>("numbers").group_by_key();
     let words = builder.stream::<String, String>("words").group_by_key();
     numbers

@@ -30,7 +30,7 @@ impl Around for OnlyEven {
 }
 
 fn runner(handlers: Handlers) -> Result<Runner, Box<dyn Error>> {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     builder.wrap_processors(|operator: &Arc<str>, task: &str| {
         assert_eq!(task, "0_0");
         operator
@@ -119,7 +119,7 @@ fn wrapper_intercepts_and_can_skip_punctuations() -> TestResult {
     thread_local! {
         static SEEN: Rc<RefCell<Vec<i64>>> = Rc::default();
     }
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     builder.wrap_processors(|operator: &Arc<str>, _: &str| {
         let around = || Rc::new(PunctuationRecorder(SEEN.with(Rc::clone))) as Rc<dyn Around>;
         (&**operator == "ticking").then(around)

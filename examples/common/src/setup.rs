@@ -132,7 +132,7 @@ pub fn connect(arguments: &CommonArguments) -> Result<Arc<dyn Cluster>, BoxError
     Ok(Arc::new(settings.bootstrap_servers(servers).cluster()?))
 }
 
-/// Fails if the application has state from `StreamsBuilder::new()`. A killed instance leaves records in its repartition
+/// Fails if the application has state from `StreamsBuilder::like_kafka_streams()`. A killed instance leaves records in its repartition
 /// topics, which an exact topology does not read.
 pub fn require_exact_state(cluster: &dyn Cluster, application_id: &str) -> Result<(), BoxError> {
     let topics = cluster.admin(application_id)?.topics(START_TIMEOUT)?;

@@ -59,7 +59,7 @@ fn config(id: &str) -> millstream::Result<StreamsConfig> {
 }
 
 fn app(id: &str) -> millstream::Result<KafkaStreamsBuilder> {
-    // Only the topologies of `StreamsBuilder::new()` need this setting.
+    // Only the topologies of `StreamsBuilder::like_kafka_streams()` need this setting.
     let config = config(id)?.processing_guarantee(ProcessingGuarantee::ExactlyOnce);
     Ok(KafkaStreams::with_config(config))
 }
@@ -75,7 +75,7 @@ fn builder(id: &str) -> Result<StreamsBuilder, BoxError> {
 /// that have a task, so even a program that only copies records needs a topology. It has no result, so `exact()` would
 /// only stop the copy at a timestamp from the future.
 fn no_op_topology(topic: &str) -> Result<Topology, BuildError> {
-    let (builder, bytes) = (StreamsBuilder::new(), || OptionSerde::new(BytesSerde));
+    let (builder, bytes) = (StreamsBuilder::like_kafka_streams(), || OptionSerde::new(BytesSerde));
     builder
         .stream(Consumed::topic(topic).with(bytes(), bytes()))
         .for_each(|_, _| {});

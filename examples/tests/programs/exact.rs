@@ -13,7 +13,7 @@ pub(crate) const PAST_MS: i64 = 1_699_996_400_000;
 async fn a_demo_continues_exact_state_and_rejects_any_other() -> Result<(), BoxError> {
     use word_count::{APPLICATION, Arguments, COUNTS, LINES};
     let common = Arguments::parse_from(["word_count", "--threads", "1"]).common;
-    let earlier = StreamsBuilder::new();
+    let earlier = StreamsBuilder::like_kafka_streams();
     let lines = earlier.stream::<String, String>(LINES);
     lines.group_by(|_, word| word.clone()).count().to_stream().to(COUNTS);
     for (topology, is_exact) in [(earlier.build()?, false), (word_count::topology()?, true)] {

@@ -18,7 +18,7 @@ struct Card {
 millstream::json_serde!(Card);
 
 fn topology(define: impl FnOnce(&StreamsBuilder)) -> Topology {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     define(&builder);
     builder.build().unwrap()
 }

@@ -18,7 +18,7 @@ struct Args {
 }
 
 fn topology(args: &Args) -> Result<Topology, BuildError> {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     builder.event_time(EventTime::ordered());
     let source = Consumed::<i64, i64>::topic(format!("{}-in", args.name)).event_time(|time| *time);
     let mut requests = builder.requests(source, format!("{}-out", args.name));

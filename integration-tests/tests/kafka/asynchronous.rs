@@ -25,7 +25,7 @@ fn topology(input: &str, output: &str, hangs_from: u32) -> Topology {
         .await;
         Ok::<_, BoxError>(call.value)
     };
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     builder
         .stream::<String, String>(input)
         .map_values_async(call, Async::named("slow").concurrency(500).timeout(hours(1)))

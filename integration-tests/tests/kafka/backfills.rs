@@ -19,7 +19,7 @@ fn now_ms() -> i64 {
 
 /// Counts in hourly windows. The value of a record is its event time.
 fn counting(id: &str, event_time: EventTime) -> Topology {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     builder.event_time(event_time);
     let times = TimestampExtractor::<i64, i64>::custom(|record| *record.value);
     let grouped = builder

@@ -18,7 +18,7 @@ use crate::support::{TIMEOUT, access_for, exactly_once, unique, until, wait_for}
 const DEADLINE: Duration = Duration::from_secs(30);
 
 fn copy_topology(from: &str, to: &str) -> Topology {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     builder.stream::<String, i64>(from).to(to);
     builder.build().unwrap()
 }
@@ -133,7 +133,7 @@ fn undeserializable_record(server: &KafkaServer, runtime: &Runtime) {
 
 /// Stores bytes in a table whose changelog limits batches to 10,000 bytes, and writes each row's length to `<id>-out`.
 fn limited_table(id: &str, topic_codec: &str) -> Topology {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     let store = Materialized::<String, Vec<u8>>::named("rows")
         .topic_config("max.message.bytes", "10000")
         .topic_config("compression.type", topic_codec);

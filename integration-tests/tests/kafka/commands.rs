@@ -16,7 +16,7 @@ const APP: &str = "sums";
 
 /// Sums numbers through a repartition topic. If `words` is set, it also parses spelled-out numbers.
 fn topology(words: &Arc<AtomicBool>) -> Topology {
-    let (builder, words) = (StreamsBuilder::new(), words.clone());
+    let (builder, words) = (StreamsBuilder::like_kafka_streams(), words.clone());
     let read = move |text: &String| match &**text {
         "seven" if words.load(SeqCst) => Ok(7),
         digits => digits.parse::<i64>(),

@@ -11,7 +11,7 @@ use crate::support::{TIMEOUT, exactly_once, unique, until};
 
 /// Counts the records of both inputs in one-minute windows, and writes each final count as text.
 fn topology(queued: &str, live: &str, output: &str) -> Topology {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     builder.event_time(EventTime::ordered().max_delay(millis(100)));
     let [queued, live] = [queued, live].map(|topic| builder.stream::<String, String>(topic));
     let windows = (queued.merge(&live).group_by(|_, _| "all".to_owned())).windowed_by(TimeWindows::of(minutes(1)));

@@ -72,7 +72,7 @@ fn app(id: &str, bootstrap: &str, dir: &TempDir) -> KafkaStreamsBuilder {
 }
 
 fn counts_of(topics: [&str; 2]) -> Topology {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     for topic in topics {
         let counts = builder.stream::<String, String>(topic).group_by_key().count_with(topic);
         counts.to_stream().to(format!("{topic}-counts").as_str());
@@ -82,7 +82,7 @@ fn counts_of(topics: [&str; 2]) -> Topology {
 
 /// Counts clicks in windows of `size` minutes, and optionally suppresses the counts until their windows close.
 fn windows(size: u64, is_suppressed: bool) -> Topology {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     let clicks = builder.stream::<String, String>("manifest-clicks").group_by_key();
     let counts = clicks.windowed_by(TimeWindows::of(minutes(size))).count_with("counts");
     if is_suppressed {

@@ -21,7 +21,7 @@ impl TestEnv<'_> {
     }
 
     fn topology(&self) -> Topology {
-        let builder = StreamsBuilder::new();
+        let builder = StreamsBuilder::like_kafka_streams();
         let cities = builder.global_table::<String, String>(&*self.topic("cities"));
         builder
             .stream::<String, String>(&*self.topic("visits"))

@@ -28,7 +28,7 @@ impl Serde<i64> for Padded {
 
 /// Joins two streams by key, and counts the pairs of each key.
 fn topology(id: &str, padding: usize) -> Topology {
-    let (builder, keys): (_, SharedSerde<i64>) = (StreamsBuilder::new(), Arc::new(Padded(padding)));
+    let (builder, keys): (_, SharedSerde<i64>) = (StreamsBuilder::like_kafka_streams(), Arc::new(Padded(padding)));
     let by_key = |name: &str| {
         let input = builder.stream::<i64, i64>(format!("{id}.{name}").as_str());
         input.repartition_with(Repartitioned::named(name).key_serde(keys.clone()))

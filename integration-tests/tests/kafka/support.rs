@@ -72,7 +72,7 @@ pub(crate) fn exactly_once(access: &Access, id: &str, state_dir: &Path) -> Kafka
 
 /// Counts the records of each key in the store `counts`.
 pub(crate) fn count_by_key(input: &str, output: &str) -> Topology {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     let records = builder.stream::<String, String>(input).group_by_key();
     records.count_with("counts").to_stream().to(output);
     builder.build().unwrap()

@@ -14,7 +14,7 @@ const KEYS: usize = 50;
 
 /// Counts records by key. If `store_retention` is set, adds a windowed count whose store has that retention.
 fn counting(store_retention: Option<Duration>) -> Topology {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     let input = builder.stream::<String, String>("in");
     if let Some(store_retention) = store_retention {
         let by_value = input.group_by_with(|_, value| value.clone(), Grouped::named("values"));

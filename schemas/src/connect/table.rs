@@ -236,7 +236,7 @@ where
         }
         let columns = Store::<K, String>::key_value(store.clone()).with(self.keys, StringSerde);
         let mut processing = Processing::new().with_store(columns);
-        // Under `new()`, a hold would change when the operators downstream of a deployed table emit.
+        // Under `like_kafka_streams()`, a hold would change when the operators downstream of a deployed table emit.
         if builder.is_exact() {
             processing = processing.hold(millis(0));
         }

@@ -140,7 +140,7 @@ fn unexpected_events_are_reported() {
 
 #[test]
 fn table_has_database_rows_and_timestamps() {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     let orders = builder.debezium_table::<i64, Row>("pg.shop.orders", I64Serde);
     orders.map_values(|row| row.price.clone()).to_stream().to("prices");
     let driver = TopologyTestDriver::new(&builder.build().unwrap()).unwrap();

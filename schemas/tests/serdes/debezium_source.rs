@@ -79,7 +79,10 @@ fn only_an_exact_table_replaces_a_local_time() -> Result<(), BoxError> {
     for (ahead, expected) in [(-HOUR, -HOUR), (MINUTE, MINUTE), (MINUTE + 1, 0), (14 * HOUR, 0)] {
         let row = snapshot_row(TODAY + ahead);
         assert_eq!(times(&StreamsBuilder::exact(), table(), &row)?.0, [TODAY + expected]);
-        assert_eq!(times(&StreamsBuilder::new(), table(), &row)?.0, [TODAY + ahead]);
+        assert_eq!(
+            times(&StreamsBuilder::like_kafka_streams(), table(), &row)?.0,
+            [TODAY + ahead]
+        );
     }
     Ok(())
 }

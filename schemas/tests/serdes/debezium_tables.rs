@@ -18,7 +18,7 @@ fn event(op: &str, after: &str, ms: i64) -> String {
 /// ExtractNewRecordState with the JsonConverter writes a deletion as a null payload.
 #[test]
 fn a_null_payload_deletes_a_flattened_row() -> Outcome {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     builder
         .table(Consumed::topic("t").with(connect_json::<i64>(), connect_json::<Key>()))
         .to_stream()
@@ -45,7 +45,7 @@ struct Row {
 
 /// Writes the updates of the table in the topic `t` to the topic `out`.
 fn driver_of_rows() -> Outcome<TopologyTestDriver> {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     builder
         .debezium_table::<i64, Row>("t", I64Serde)
         .to_stream()
@@ -97,7 +97,9 @@ fn updates<R: Clone + Serialize + DeserializeOwned + 'static>(
     table: DebeziumTable<i64, R>,
     values: &[impl AsRef<[u8]>],
 ) -> Outcome<Vec<Option<R>>> {
-    let (builder, rows) = (StreamsBuilder::new(), || OptionSerde::new(connect_json::<R>()));
+    let (builder, rows) = (StreamsBuilder::like_kafka_streams(), || {
+        OptionSerde::new(connect_json::<R>())
+    });
     table
         .build(&builder)
         .to_stream()
@@ -161,7 +163,11 @@ fn flattened_rows_without_a_schema_use_declared_types() -> Outcome {
 
 #[tokio::test]
 async fn flattened_tables_join_on_several_partitions() -> Outcome {
-    let (cluster, builder, state) = (MemoryCluster::new(), StreamsBuilder::new(), tempfile::tempdir()?);
+    let (cluster, builder, state) = (
+        MemoryCluster::new(),
+        StreamsBuilder::like_kafka_streams(),
+        tempfile::tempdir()?,
+    );
     cluster.create_topics(&["orders", "customers", "out"], 4)?;
     let [orders, customers] = ["orders", "customers"].map(|topic| {
         let rows = (0..40).map(|id| (Key { id }, One { x: 39 - id }));
@@ -211,7 +217,10 @@ fn avro_events_have_the_same_columns_as_json() -> Outcome {
 /// Internal topic names contain generated operator names, so existing applications depend on this exact topology.
 #[test]
 fn the_default_topology_is_stable() -> Outcome {
-    let (ours, expected) = (StreamsBuilder::new(), StreamsBuilder::new());
+    let (ours, expected) = (
+        StreamsBuilder::like_kafka_streams(),
+        StreamsBuilder::like_kafka_streams(),
+    );
     let _ = ours.debezium_table::<i64, i64>("t", I64Serde);
     let rows = expected
         .stream::<i64, i64>("t")
@@ -223,7 +232,7 @@ fn the_default_topology_is_stable() -> Outcome {
 
 #[test]
 fn a_named_table_needs_no_generated_names() -> Outcome {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     builder.require_explicit_names();
     let rows = DebeziumTable::<i64, Key>::named("rows", "t", I64Serde);
     let _ = rows.keep_unchanged_columns().build(&builder);

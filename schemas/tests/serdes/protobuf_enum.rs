@@ -31,7 +31,7 @@ fn events(registry: &SchemaRegistry) -> Outcome<ProtobufEnum<Event>> {
 #[test]
 fn messages_with_equal_payloads_keep_their_variant_in_topics_and_state() -> Outcome {
     let registry = SchemaRegistry::in_memory();
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     let table = builder.table(Consumed::topic("in").with(StringSerde, events(&registry)?));
     let joined = builder
         .stream::<String, i64>("ask")

@@ -37,7 +37,7 @@ fn descriptors(files: &[FileDescriptorProto]) -> Vec<u8> {
 /// Writes and reads a record of the topic `prices`.
 fn round_trip(serde: SchemaSerde<Protobuf<Price>>) -> Outcome {
     let serde: SharedSerde<Price> = serde.into_serde();
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     let prices = builder.stream(Consumed::topic("prices").with(StringSerde, serde.clone()));
     prices.map_values(|price: &Price| price.item.clone()).to("items");
     let driver = TopologyTestDriver::new(&builder.build()?)?;

@@ -26,7 +26,7 @@ fn serve(respond: impl Fn(&str) -> (u16, serde_json::Value) + Send + 'static) ->
 
 /// Joins the stream `in` with the table `owners`, whose values have this serde, and writes to `out`.
 fn owner_join_driver(owners: impl Serde<Key> + 'static) -> Outcome<TopologyTestDriver> {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     let table = builder.table(Consumed::<String, Key>::topic("owners").with(StringSerde, owners));
     builder
         .stream::<String, String>("in")

@@ -162,7 +162,10 @@ fn connect_cases() -> Vec<Outcome<String>> {
         #[serde(skip_deserializing)]
         total: i32,
     }
-    let (builder, decimal) = (StreamsBuilder::new(), "org.apache.kafka.connect.data.Decimal");
+    let (builder, decimal) = (
+        StreamsBuilder::like_kafka_streams(),
+        "org.apache.kafka.connect.data.Decimal",
+    );
     builder.debezium_table::<i64, Key>("t", I64Serde).to_stream().to("out");
     let event = debezium::<Value>().deserialize(postgres(6).as_bytes()).unwrap();
     vec![

@@ -15,7 +15,7 @@ async fn count(
     if let Some(subject) = subject {
         keys = keys.state_subject(subject);
     }
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     let _ = builder
         .stream(Consumed::topic("in").with(json::<Key>(), I64Serde))
         .group_by_key()

@@ -10,7 +10,7 @@ fn formats_can_be_mixed_in_joins_and_state() {
     let registry = SchemaRegistry::in_memory();
     let orders = || registry.avro_of::<Order>(AVRO).unwrap();
     let purchases = || registry.protobuf::<Purchase>(PROTOBUF).unwrap();
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     let known = builder.table(Consumed::topic("purchases").with(StringSerde, purchases()));
     builder
         .stream(Consumed::topic("orders").with(StringSerde, orders()))
@@ -62,7 +62,7 @@ fn formats_can_be_mixed_in_joins_and_state() {
 fn input_schema_id_header_is_not_forwarded() {
     let registry = SchemaRegistry::in_memory();
     let orders = || registry.avro_of::<Order>(AVRO).unwrap();
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     builder
         .stream(Consumed::topic("in").with(StringSerde, orders()))
         .to(Produced::topic("out").with(StringSerde, orders()));

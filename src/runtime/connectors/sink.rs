@@ -231,7 +231,7 @@ impl SinkWorker {
     }
 
     /// Starts over only if the target keeps the last value of each key, because it may still have the records. Keys then
-    /// return to older values for a while, which an application of `new()` does not expect.
+    /// return to older values for a while, which an application of `like_kafka_streams()` does not expect.
     fn on_lost_offset(&mut self, is_exact: bool) {
         let outcome = if is_exact && self.plan.options.adapter.keeps_last_value() {
             self.offset = None;

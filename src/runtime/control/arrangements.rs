@@ -88,7 +88,7 @@ mod tests {
     };
 
     fn orders(build: impl FnOnce(&StreamsBuilder)) -> Vec<Vec<Vec<i16>>> {
-        let builder = StreamsBuilder::new();
+        let builder = StreamsBuilder::like_kafka_streams();
         build(&builder);
         let topology = builder.build().unwrap();
         let description = describe(&topology, &StreamsConfig::new("app"));
@@ -116,7 +116,7 @@ mod tests {
         for topic in ["prices", "names", "orders", "addresses", "out"] {
             cluster.create_topic(topic, 1, &[]).unwrap();
         }
-        let builder = StreamsBuilder::new();
+        let builder = StreamsBuilder::like_kafka_streams();
         two_joins(&builder);
         let topology = builder.build().unwrap();
         let mut group = cluster.group("former", "app", Arc::new(NoopWaker)).unwrap();

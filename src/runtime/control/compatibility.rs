@@ -241,7 +241,7 @@ mod tests {
 
     /// One sub-topology that reads `a` and `b`.
     fn merged() -> Compatibility {
-        let builder = StreamsBuilder::new();
+        let builder = StreamsBuilder::like_kafka_streams();
         builder
             .stream(Consumed::<String, i64>::topics(["a", "b"]))
             .group_by_key()

@@ -111,7 +111,7 @@ mod tests {
 
     #[test]
     fn pattern_matches_whole_names_except_reserved_topics() {
-        let builder = StreamsBuilder::new();
+        let builder = StreamsBuilder::like_kafka_streams();
         let logs = Consumed::<Option<String>, String>::pattern("log-.*|app-.*|__.*");
         builder.stream(logs).to("out");
         builder.stream::<Option<String>, String>("log-errors").to("errors");

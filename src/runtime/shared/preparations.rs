@@ -61,6 +61,11 @@ pub(in crate::runtime) fn non_rolling_change<'a>(
         ) && old.stores.contains_key(&change.name)
     });
     changes.iter().find(|change| match change.verdict {
+        // Stopping the previous version would not help.
+        Verdict::Rejected {
+            risk: Risk::LaterResults,
+            ..
+        } => false,
         // For these, start-up looks for running members itself.
         Verdict::Rejected { risk, .. } => !matches!(risk, Risk::ProcessedInput | Risk::LoadedHistory),
         _ => rollback.iter().any(|back| back.name == change.name),

@@ -16,7 +16,7 @@ use crate::{
 };
 
 fn startup(cluster: &MemoryCluster, window_seconds: u64) -> Startup {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     let clicks = builder.stream::<String, i64>("in").group_by_key();
     drop(
         clicks

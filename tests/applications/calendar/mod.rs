@@ -71,7 +71,7 @@ fn a_short_day_closes_at_its_own_end() {
         let builder = if is_exact {
             StreamsBuilder::exact()
         } else {
-            StreamsBuilder::new()
+            StreamsBuilder::like_kafka_streams()
         };
         let driver = TopologyTestDriver::new(&final_counts(builder, berlin(), suppresses).unwrap()).unwrap();
         let results = [SUNDAY, MONDAY + MINUTE - 1, MONDAY - 1, MONDAY + MINUTE, MONDAY - 1].map(|time| {
@@ -153,7 +153,7 @@ fn invalid_definitions_are_build_errors() {
 #[tokio::test]
 async fn a_restart_continues_the_day_and_another_zone_is_rejected() {
     let env = TestEnv::new(&["in", "out"], 1);
-    let version = |windows| final_counts(StreamsBuilder::new(), windows, false).unwrap();
+    let version = |windows| final_counts(StreamsBuilder::like_kafka_streams(), windows, false).unwrap();
     env.write("in", [SUNDAY - 1, SUNDAY + HOUR].map(|time| ("card", 1, time)));
     env.run(version(berlin())).await.unwrap();
     let error = env
@@ -177,7 +177,7 @@ async fn a_restart_continues_the_day_and_another_zone_is_rejected() {
 
 #[tokio::test]
 async fn queries_return_the_end_of_a_short_day() {
-    let (env, builder) = (TestEnv::new(&["in"], 1), StreamsBuilder::new());
+    let (env, builder) = (TestEnv::new(&["in"], 1), StreamsBuilder::like_kafka_streams());
     let counts = builder
         .stream::<String, i64>("in")
         .group_by_key()

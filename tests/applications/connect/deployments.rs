@@ -16,7 +16,7 @@ async fn sources_and_sinks_keep_their_progress_by_name_and_do_not_change_the_man
         app.sink("out", SinkOptions::new(target.clone()).named(name))
     };
     // The repartition is needed because only a topology with internal topics writes a manifest.
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     builder.stream::<String, String>("in").repartition().to("out");
     let topology = builder.build().unwrap();
     let run = async |app: KafkaStreamsBuilder| {
@@ -49,7 +49,7 @@ async fn sources_and_sinks_keep_their_progress_by_name_and_do_not_change_the_man
 
 #[tokio::test(flavor = "multi_thread")]
 async fn rolling_deployment_adds_and_removes_a_source_that_holds_back_event_time() {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     builder.event_time(event_time::ordered());
     builder.stream::<String, String>("in").repartition().to("out");
     let (topology, env, queue) = (builder.build().unwrap(), TestEnv::new(), Broker::queue());

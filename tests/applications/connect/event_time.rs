@@ -54,7 +54,7 @@ fn late_count(app: &KafkaStreams) -> u64 {
 }
 
 async fn join_a_backlog_with_a_live_topic(guarantee: ProcessingGuarantee, protocol: GroupProtocol) {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     builder.event_time(ordered());
     let [payments, logins] = ["payments", "logins"].map(|topic| builder.stream::<String, String>(topic));
     let pairs = payments.join_stream(&logins, |payment, _| payment.clone(), JoinWindows::of(seconds(1)));
@@ -112,7 +112,7 @@ async fn an_hour_of_backlog_joined_with_a_live_topic_makes_no_record_late() {
 
 /// Starts while the broker withholds 100 messages of split 0, releases them, and waits until every window has closed.
 async fn count_backlog(time: EventTime, broker: Broker, per_split: bool) {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     builder.event_time(time.close_when_idle(millis(200)));
     let payments = builder.stream::<String, String>("payments");
     count_windows(&if per_split { payments.repartition() } else { payments });
@@ -160,7 +160,7 @@ async fn slow_split_makes_no_record_late_with_a_partition_per_split() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn source_does_not_hold_back_the_event_time_of_unrelated_topics() {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     builder.event_time(ordered().close_when_idle(millis(200)));
     builder.stream::<String, String>("payments").repartition().to("out");
     count_windows(&builder.stream("logins"));
@@ -178,7 +178,7 @@ async fn source_does_not_hold_back_the_event_time_of_unrelated_topics() {
 #[tokio::test(flavor = "multi_thread")]
 async fn source_continues_the_history_of_a_warm_start_also_after_a_restart() {
     let (env, queue, all) = (test_env(), Broker::queue(), backlog());
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     builder.event_time(ordered());
     let input = Consumed::<String, String>::topic("payments").history_before(all[150].timestamp.unwrap());
     let windows = builder.stream(input).group_by(|_, _| "all".to_owned());

@@ -39,7 +39,7 @@ fn parts_with_errors(app: &KafkaStreams) -> usize {
 }
 
 fn copy_topology() -> Topology {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     builder.stream::<String, String>("in").to("out");
     builder.build().unwrap()
 }
@@ -231,7 +231,7 @@ async fn invalid_setups_fail_at_start_up() {
 
 #[tokio::test]
 async fn repartition_topic_cannot_be_published() {
-    let (env, builder) = (TestEnv::new(), StreamsBuilder::new());
+    let (env, builder) = (TestEnv::new(), StreamsBuilder::like_kafka_streams());
     builder.event_time(EventTime::ordered());
     let by_value = builder
         .stream::<String, String>("in")

@@ -98,7 +98,7 @@ mod extended {
 
     #[tokio::test(flavor = "multi_thread")]
     async fn every_instance_names_the_source_that_holds_back_event_time() {
-        let builder = StreamsBuilder::new();
+        let builder = StreamsBuilder::like_kafka_streams();
         builder.event_time(ordered());
         count_windows(&builder.stream("payments"));
         let (topology, env, queue, mut apps) = (builder.build().unwrap(), test_env(), Broker::queue(), Vec::new());

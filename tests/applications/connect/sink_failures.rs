@@ -18,7 +18,7 @@ async fn until_paused(app: &KafkaStreams, text: &str) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn failing_sink_pauses_only_itself_and_continues_after_a_correction() {
-    for builder in [StreamsBuilder::exact(), StreamsBuilder::new()] {
+    for builder in [StreamsBuilder::exact(), StreamsBuilder::like_kafka_streams()] {
         let (env, failing, healthy) = (TestEnv::new(), Target::default(), Target::default());
         builder.stream::<String, String>("in").to("out");
         let sink = SinkOptions::new(failing.clone()).named("failing");
@@ -75,7 +75,7 @@ async fn lost_offset_is_reported_without_a_write_and_a_table_is_filled_again() {
         let builder = if is_exact {
             StreamsBuilder::exact()
         } else {
-            StreamsBuilder::new()
+            StreamsBuilder::like_kafka_streams()
         };
         builder.stream::<String, String>("in").to("out");
         let (env, target) = (TestEnv::new(), Target::with_offsets());

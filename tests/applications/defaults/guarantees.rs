@@ -33,21 +33,25 @@ async fn every_builder_ignores_an_aborted_payment() {
     low_level.add_source::<String, i64>("source", "payments");
     low_level.add_sink::<String, i64>("sink", "out", &["source"]);
     let low_level = low_level.build().map_err(|error| error.to_string());
-    for topology in [copy(StreamsBuilder::exact()), copy(StreamsBuilder::new()), low_level] {
+    for topology in [
+        copy(StreamsBuilder::exact()),
+        copy(StreamsBuilder::like_kafka_streams()),
+        low_level,
+    ] {
         assert_eq!(copied_payments(topology, |app| app).await, Ok(vec![5]));
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn at_least_once_reads_an_aborted_payment_only_if_it_is_told_to() {
-    let topology = || copy(StreamsBuilder::new());
+    let topology = || copy(StreamsBuilder::like_kafka_streams());
     assert_eq!(copied_payments(topology(), at_least_once).await, Ok(vec![5]));
     let uncommitted = |app| at_least_once(app).read_committed(false);
     assert_eq!(copied_payments(topology(), uncommitted).await, Ok(vec![900, 5]));
 }
 
 fn counts() -> Outcome<Topology> {
-    build(StreamsBuilder::new(), |b| {
+    build(StreamsBuilder::like_kafka_streams(), |b| {
         let all = b.stream::<String, i64>("payments").group_by(|_, _| "all".to_owned());
         all.count().to_stream().to("out");
     })

@@ -1,5 +1,6 @@
 //! Under default settings, a program gives the right result, or is refused before any wrong output.
 
+mod backlog;
 mod clocks;
 mod duplicates;
 mod guarantees;

@@ -94,7 +94,10 @@ async fn other_timestamps_and_other_builders_keep_the_usual_delay() {
             "LogAppendTime",
             topology(StreamsBuilder::exact(), source().event_time(|time: &i64| *time))
         ),
-        check("LogAppendTime", topology(StreamsBuilder::new(), source())),
+        check(
+            "LogAppendTime",
+            topology(StreamsBuilder::like_kafka_streams(), source())
+        ),
     );
 }
 

@@ -100,7 +100,7 @@ async fn a_backlog_is_read_in_time_order_once_its_writer_reports() {
 async fn a_reader_waits_for_an_application_that_is_misspelt_or_not_exact() {
     for (named, builder) in [
         ("scorrer", StreamsBuilder::exact as fn() -> _),
-        ("scorer", StreamsBuilder::new),
+        ("scorer", StreamsBuilder::like_kafka_streams),
     ] {
         let chain = Chain::new();
         chain.pay(0..100);
@@ -142,7 +142,7 @@ fn options_that_contradict_it_are_rejected() {
             .to("ranks");
         builder.build().unwrap_err().to_string()
     };
-    assert!(error(StreamsBuilder::new(), |source| source).contains("written_by requires"));
+    assert!(error(StreamsBuilder::like_kafka_streams(), |source| source).contains("written_by requires"));
     assert!(error(StreamsBuilder::exact(), |source| source.sort_within(seconds(1))).contains("move sort_within"));
     assert!(error(StreamsBuilder::exact(), |source| source.event_time(|time| *time)).contains("remove the extractor"));
 }

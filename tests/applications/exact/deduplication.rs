@@ -298,7 +298,7 @@ fn equal_floats_are_one_id() {
 
 /// Returns the topology that earlier releases gave an exact `deduplicate`, which keeps each ID in the task of its record.
 fn earlier(then: impl FnOnce(&Stream)) -> Topology {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     builder.event_time(EventTime::ordered());
     then(&once(&input(&builder, Shape::Plain), Shape::Plain));
     builder.build().unwrap()
@@ -462,7 +462,7 @@ fn a_dead_letter_downstream_is_the_source_record() {
 #[tokio::test]
 async fn records_that_wait_in_the_topic_by_key_are_no_duplicates_of_themselves() {
     // This builder writes the topics and stores that an exact one has written in earlier releases.
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     builder.event_time(waiting_for_ever());
     once(&input(&builder, Shape::Rekeyed), Shape::Rekeyed).to("out");
     let twice = |n: i64| [0, 50].map(|delay| event("in", "only", 1 + n, 100 * n + delay));

@@ -1,4 +1,4 @@
-//! Rare cases that `exact()` corrects, refuses or counts, while `new()` keeps the behaviour of Kafka Streams.
+//! Rare cases that `exact()` corrects, refuses or counts, while `like_kafka_streams()` keeps the behaviour of Kafka Streams.
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 use millstream::{
@@ -15,7 +15,7 @@ use super::{
 };
 use crate::support::site::{HOUR, MINUTE, now_ms, topology};
 
-/// Returns the drivers for `new()` and `exact()`.
+/// Returns the drivers for `like_kafka_streams()` and `exact()`.
 fn drivers(define: impl Fn(&StreamsBuilder)) -> [TopologyTestDriver; 2] {
     [topology(&define), exact(&define)].map(|topology| TopologyTestDriver::new(&topology).unwrap())
 }

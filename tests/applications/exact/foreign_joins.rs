@@ -322,7 +322,7 @@ fn unobserved(shape: Shape) -> Topology {
 #[test]
 fn a_join_that_is_not_observed_has_the_topics_and_stores_of_kafka_streams() {
     for shape in [Shape::Plain, Shape::SelfJoin] {
-        let builder = StreamsBuilder::new();
+        let builder = StreamsBuilder::like_kafka_streams();
         builder.event_time(EventTime::ordered());
         joined(&builder, shape, false).to_stream().to("out");
         let parts = |topology: Topology| {

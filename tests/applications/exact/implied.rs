@@ -1,4 +1,4 @@
-//! What `exact()` does without being asked, and the way to it from `new()`.
+//! What `exact()` does without being asked, and the way to it from `like_kafka_streams()`.
 use millstream::{
     ErrorKind,
     prelude::*,
@@ -115,7 +115,7 @@ fn a_request_counts_once_without_a_setting() {
 
 #[test]
 fn a_topology_that_keeps_its_keys_gets_no_topic_or_lane_and_keeps_its_cache() {
-    let [compatible, exact] = [StreamsBuilder::new(), StreamsBuilder::exact()].map(|builder| {
+    let [compatible, exact] = [StreamsBuilder::like_kafka_streams(), StreamsBuilder::exact()].map(|builder| {
         builder
             .stream::<String, i64>("in")
             .group_by_key()
@@ -217,18 +217,32 @@ async fn start_up_rejects_what_it_would_warn_about() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn state_survives_the_way_from_new_to_exact_and_back() {
+async fn state_survives_the_way_to_exact_and_back() {
     let env = TestEnv::new(&["in", "copies", "out"], 2);
-    for (round, create) in (1..).zip([StreamsBuilder::new, StreamsBuilder::exact, StreamsBuilder::new]) {
+    for (round, create) in (1..).zip([
+        StreamsBuilder::like_kafka_streams,
+        StreamsBuilder::exact,
+        StreamsBuilder::like_kafka_streams,
+    ]) {
         let builder = create();
         // The processor and the sink get repartition topics, before a store with a generated name.
         let counts = count(&builder.stream::<String, i64>("in").select_key(|key, _| key.clone()));
         counts.select_key(|key, _| key.to_uppercase()).to("copies");
         counts.group_by(|_, _| "all".to_owned()).count().to_stream().to("out");
         env.write("in", ["a", "b", "c", "d"].map(|key| (key, 1, ago(HOUR))));
-        env.run_as(default_app(&env).commit_interval(millis(100)), builder.build().unwrap())
-            .await
-            .unwrap();
+        let mut app = default_app(&env);
+        if round == 3 {
+            let error = env
+                .run_as(default_app(&env), builder.build().unwrap())
+                .await
+                .unwrap_err();
+            for part in ["was exact", "StreamsBuilder::exact()", "TopologyChanges::Always"] {
+                assert_error(&error, ErrorKind::TopologyChanged, part);
+            }
+            assert_eq!(env.values("out", "all").last(), Some(&8));
+            app = app.topology_changes(millstream::TopologyChanges::Always);
+        }
+        env.run_as(app, builder.build().unwrap()).await.unwrap();
         assert_eq!(env.values("copies", "A").last(), Some(&round));
         assert_eq!(env.values("out", "all").last(), Some(&(4 * round)));
     }
@@ -257,7 +271,7 @@ fn on_error_still_applies_after_labels_are_merged_in() {
 
 #[test]
 fn a_ranking_is_written_with_the_default_serde_of_its_type() {
-    let [compatible, exact] = [StreamsBuilder::new(), StreamsBuilder::exact()].map(|builder| {
+    let [compatible, exact] = [StreamsBuilder::like_kafka_streams(), StreamsBuilder::exact()].map(|builder| {
         builder.default_serde::<Vec<(i64, i64)>>(json());
         builder
             .table::<i64, i64>("in")

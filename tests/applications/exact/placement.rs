@@ -135,7 +135,7 @@ fn a_misplaced_record_goes_to_the_handler_and_is_counted() {
 #[test]
 fn a_source_that_is_repartitioned_before_its_state_is_not_checked() {
     let rekeyed = exact(|builder| sums(&builder.stream(source()).select_key(|key, _| key.clone())).to("out"));
-    let compatible = StreamsBuilder::new();
+    let compatible = StreamsBuilder::like_kafka_streams();
     sums(&compatible.stream(source().repartition())).to("out");
     for topology in [rekeyed, totals(source().repartition()), compatible.build().unwrap()] {
         assert_eq!(
@@ -149,7 +149,7 @@ fn a_source_that_is_repartitioned_before_its_state_is_not_checked() {
 fn only_exact_sources_that_reach_a_store_are_checked() {
     for (builder, expected) in [
         (StreamsBuilder::exact(), &["in", "table"][..]),
-        (StreamsBuilder::new(), &[]),
+        (StreamsBuilder::like_kafka_streams(), &[]),
     ] {
         builder.accept(millstream::dsl::topology::Risk::OutputOrder);
         let table = builder.table::<String, i64>("table");
@@ -213,7 +213,10 @@ fn streams_of_one_topic_share_a_repartition_that_keeps_keyless_records() {
 
 #[test]
 fn the_option_is_an_error_where_it_cannot_apply() {
-    let (global, mixed) = (StreamsBuilder::new(), StreamsBuilder::new());
+    let (global, mixed) = (
+        StreamsBuilder::like_kafka_streams(),
+        StreamsBuilder::like_kafka_streams(),
+    );
     let mut low_level = millstream::dsl::topology::TopologyBuilder::new();
     global.global_table(source().repartition());
     mixed

@@ -41,7 +41,7 @@ async fn run(shop: &Shop, topology: Topology, values: &[Option<i64>]) -> BTreeMa
 
 /// Fills the tables with the setting 50, and empties them with 80. They start under `exact()`, or move to it.
 async fn check_change(derive: Derive) {
-    for first in [StreamsBuilder::exact, StreamsBuilder::new] {
+    for first in [StreamsBuilder::exact, StreamsBuilder::like_kafka_streams] {
         let shop = Shop::new(&["in", "other", "out"], 1);
         let exact = |setting| version(&StreamsBuilder::exact(), derive, setting).unwrap();
         let first = version(&first(), derive, 50).unwrap();
@@ -68,7 +68,7 @@ async fn a_deletion_passes_a_changed_filter() {
 async fn a_changed_filter_with_a_store_is_also_right_under_new() {
     let derive: Derive =
         |rows, _, limit| total(&rows.filter_with(move |_, n| *n > limit, Materialized::named("risky")));
-    for create in [StreamsBuilder::new, StreamsBuilder::exact] {
+    for create in [StreamsBuilder::like_kafka_streams, StreamsBuilder::exact] {
         let shop = Shop::new(&["in", "other", "out"], 1);
         let topology = |limit| version(&create(), derive, limit).unwrap();
         assert_eq!(run(&shop, topology(50), &[60, 60, 10].map(Some)).await["all"], 120);
@@ -192,7 +192,10 @@ fn only_the_needed_stores_are_added_and_other_topologies_warn() {
         names.sort_unstable();
         assert_eq!(names, expected);
         assert_eq!(topology.warnings(), [""; 0]);
-        let warnings = version(&StreamsBuilder::new(), derive, 0).unwrap().warnings().concat();
+        let warnings = version(&StreamsBuilder::like_kafka_streams(), derive, 0)
+            .unwrap()
+            .warnings()
+            .concat();
         assert_eq!(warnings.contains(file!()), !expected.is_empty(), "{warnings}");
     }
 }

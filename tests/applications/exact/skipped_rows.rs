@@ -1,4 +1,4 @@
-//! A row whose failure a handler has skipped counts as absent, under `new()` and `exact()`.
+//! A row whose failure a handler has skipped counts as absent, under `like_kafka_streams()` and `exact()`.
 use millstream::prelude::*;
 
 use super::{
@@ -9,7 +9,7 @@ use crate::support::site::{TestEnv, now_ms, topology};
 
 /// Gives the row `a` each value in turn, and checks the result. The second table has the row `a` with the value 1.
 fn check(steps: &[(Option<i64>, Option<i64>)], derive: fn(&Table, &Table) -> Table) {
-    for builder in [StreamsBuilder::new(), StreamsBuilder::exact()] {
+    for builder in [StreamsBuilder::like_kafka_streams(), StreamsBuilder::exact()] {
         derive(&builder.table_with("in", "rows"), &builder.table("other"))
             .to_stream()
             .to("out");
@@ -85,7 +85,7 @@ fn a_failed_adder_cannot_be_skipped_in_an_exact_topology() {
 
 #[test]
 fn a_handler_can_skip_a_record_whose_event_time_panics() {
-    for builder in [StreamsBuilder::new(), StreamsBuilder::exact()] {
+    for builder in [StreamsBuilder::like_kafka_streams(), StreamsBuilder::exact()] {
         builder
             .stream(skipping("in").dead_letters("dead").event_time(|n| 100 - 100 / n))
             .to("out");

@@ -366,7 +366,7 @@ fn windows_after_the_updates_of_sessions_need_a_grace_period_also_on_a_sorted_so
 
 #[test]
 fn sources_that_cannot_be_sorted_are_rejected() {
-    let unordered = StreamsBuilder::new();
+    let unordered = StreamsBuilder::like_kafka_streams();
     unordered.stream(source(Some(1))).to("out");
     let two_bounds = |builder: &StreamsBuilder| [None, Some(1)].map(|ms| builder.stream(source(ms)).to("out")).len();
     let errors = [

@@ -101,7 +101,7 @@ fn by_group(mut results: Vec<(i64, String)>) -> Vec<(i64, String)> {
 
 #[test]
 fn an_exact_topology_sends_no_more_lists_than_a_compatible_one() {
-    let [(compatible, limit), (exact, lists)] = [StreamsBuilder::new(), StreamsBuilder::exact()]
+    let [(compatible, limit), (exact, lists)] = [StreamsBuilder::like_kafka_streams(), StreamsBuilder::exact()]
         .map(|builder| without_faults(config(), ranking(builder, to_topic)));
     assert!(0 < lists && lists <= limit, "{lists} lists instead of {limit}");
     assert_eq!(

@@ -98,7 +98,7 @@ impl Run {
 }
 
 fn both_modes() -> [StreamsBuilder; 2] {
-    [StreamsBuilder::new(), StreamsBuilder::exact()]
+    [StreamsBuilder::like_kafka_streams(), StreamsBuilder::exact()]
 }
 
 fn final_counts(builder: &StreamsBuilder) {
@@ -174,7 +174,7 @@ async fn operators_wait_for_later_input() {
 
 #[tokio::test]
 async fn held_results_wait_for_the_idle_delay() {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     builder.event_time(EventTime::default().close_when_idle(seconds(1)));
     timer(&builder);
     let run = Run::start("idle", builder, |app| app.commit_interval(millis(100))).await;
@@ -192,7 +192,7 @@ async fn matched_records_and_emitted_windows_do_not_wait() {
             .into_iter()
             .enumerate()
             .map(|(n, define)| async move {
-                let builder = StreamsBuilder::new();
+                let builder = StreamsBuilder::like_kafka_streams();
                 define(&builder);
                 timer(&builder);
                 let run = Run::start("emitted", builder, |app| app.commit_interval(millis(100))).await;
@@ -211,7 +211,7 @@ async fn matched_records_and_emitted_windows_do_not_wait() {
 
 #[tokio::test]
 async fn cached_updates_wait_for_a_commit() {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     builder
         .stream::<String, i64>("in")
         .group_by_key()
@@ -233,7 +233,7 @@ async fn cached_updates_wait_for_a_commit() {
 
 #[tokio::test]
 async fn output_waits_for_its_transaction() {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     builder.stream::<String, i64>("in").to("out");
     let run = Run::start("transaction", builder, |app| {
         let app = app.processing_guarantee(ProcessingGuarantee::ExactlyOnce);
@@ -267,7 +267,7 @@ async fn ordered_records_wait_for_an_idle_partition() {
 
 #[tokio::test]
 async fn records_wait_for_max_task_idle() {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     left_join(&builder);
     let run = Run::start("empty", builder, |app| app.max_task_idle(minutes(1))).await;
     run.write("in", 1_000);
@@ -297,7 +297,7 @@ async fn records_wait_for_an_upstream_transaction() {
 #[tokio::test]
 async fn records_wait_for_a_versioned_global_table() {
     join_all([true, false].map(|is_ahead| async move {
-        let builder = StreamsBuilder::new();
+        let builder = StreamsBuilder::like_kafka_streams();
         let limits = builder.versioned_global_table(Consumed::<String, i64>::topic("other"), seconds(2));
         let input = builder.stream::<String, i64>("in");
         input
@@ -319,7 +319,7 @@ async fn records_wait_for_a_versioned_global_table() {
 
 #[tokio::test]
 async fn busy_application_is_quiet_until_its_input_stops() {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     final_counts(&builder);
     let run = Run::start("busy", builder, |app| app).await;
     for time in 1..=40 {

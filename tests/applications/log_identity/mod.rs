@@ -101,7 +101,7 @@ fn reset(cluster: &MemoryCluster) {
 
 /// Sums the values of each key of a stream into the store `sums` and the topic `out`.
 fn sums_of(source: impl FnOnce(&StreamsBuilder) -> KStream<String, i64>) -> Topology {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     source(&builder)
         .group_by_key()
         .reduce_with(|sum, n| sum + n, "sums")

@@ -122,7 +122,7 @@ async fn a_crash_before_the_first_commit_loses_nothing() {
 #[tokio::test]
 async fn application_resumes_from_offsets_copied_to_another_cluster() {
     let copying = || {
-        let builder = StreamsBuilder::new();
+        let builder = StreamsBuilder::like_kafka_streams();
         builder.stream::<String, i64>("in").to("out");
         builder.build().unwrap()
     };

@@ -3,7 +3,7 @@
 use super::*;
 
 fn global_prices() -> Topology {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     let prices = builder.global_table::<String, i64>("prices");
     builder
         .stream::<String, i64>("in")

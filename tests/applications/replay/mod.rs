@@ -16,7 +16,7 @@ use millstream::{
 type Triple = (i64, i64, i64);
 
 fn ordered(define: impl FnOnce(&StreamsBuilder)) -> Topology {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     builder.event_time(EventTime::ordered());
     define(&builder);
     builder.build().unwrap()

@@ -41,7 +41,7 @@ fn global_table_row_is_visible_from_its_timestamp() {
 
 #[test]
 fn a_record_sees_the_earlier_records_that_went_through_a_topic() {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     let (last, stream) = (builder.table::<i64, i64>("last"), builder.stream::<i64, i64>("in"));
     let sums = stream.left_join(&last, |value, sum| value + sum.copied().unwrap_or(0));
     sums.to("last");
@@ -105,7 +105,7 @@ fn async_calls_in_a_replay_require_opting_in() {
 
 #[test]
 fn patterns_partitioners_and_dynamic_topics_work_without_ordering() {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     let stream = builder.stream::<i64, i64>(Consumed::pattern("in-.*"));
     let by_value = |_: &str, _: &i64, value: &i64, _: i32| Some(vec![*value as i32]);
     stream.to(Produced::topic("placed").partitioner(by_value));

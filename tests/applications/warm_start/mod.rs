@@ -118,7 +118,7 @@ impl TestEnv {
 }
 
 fn ordered_builder() -> StreamsBuilder {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     builder.event_time(EventTime::ordered().max_delay(millis(50)));
     builder
 }

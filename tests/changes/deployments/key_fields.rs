@@ -37,7 +37,7 @@ where
     let builder = if shape.exact {
         StreamsBuilder::exact()
     } else {
-        StreamsBuilder::new()
+        StreamsBuilder::like_kafka_streams()
     };
     if shape.ordered {
         builder.event_time(EventTime::ordered());
@@ -234,7 +234,7 @@ async fn rolling_features_alone_reject_a_new_key_field() {
     where
         K: Clone + Serialize + serde::de::DeserializeOwned + Send + Sync + 'static,
     {
-        let (builder, mut features) = (StreamsBuilder::new(), Rolling::<String>::named("recent"));
+        let (builder, mut features) = (StreamsBuilder::like_kafka_streams(), Rolling::<String>::named("recent"));
         let [count] = features.count("count", [hours(5)]);
         builder
             .stream::<String, String>("in")
@@ -259,7 +259,7 @@ fn stalled<K>(key: fn(String) -> K) -> Topology
 where
     K: Clone + Serialize + serde::de::DeserializeOwned + Send + Sync + 'static,
 {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     let call = |_| std::future::pending::<Result<String, std::io::Error>>();
     let _ = builder
         .stream::<String, String>("in")

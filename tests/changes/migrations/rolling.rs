@@ -41,7 +41,7 @@ async fn a_preview_of_a_new_rolling_operator_does_not_claim_a_complete_horizon()
         .unwrap();
     let mut features = Rolling::<i64>::named("recent");
     let ([count], query) = (features.count("payments", [days(10)]), features.queryable::<String>());
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     let cards = builder.stream::<String, i64>("in").group_by_key();
     cards.rolling(features, move |_, recent| recent[count]).to("out");
     let app = env.start(env.app(), builder.build().unwrap()).await;

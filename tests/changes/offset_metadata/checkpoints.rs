@@ -41,7 +41,7 @@ async fn start(
     guarantee: ProcessingGuarantee,
     max_delay: Duration,
 ) -> (KafkaStreams, tempfile::TempDir) {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     builder.event_time(EventTime::ordered().max_delay(max_delay));
     let all = builder.stream::<i64, i64>("in").select_key(|_, _| 0i64);
     all.repartition_with(Repartitioned::named("all").partitions(1))

@@ -59,7 +59,7 @@ enum Benchmark {
     },
     /// The native consumer compared with librdkafka.
     Consume(ForwardedArguments),
-    /// The CPU time and latency of `StreamsBuilder::exact()` compared with `new()`.
+    /// The CPU time and latency of `StreamsBuilder::exact()` compared with `like_kafka_streams()`.
     Exact(ForwardedArguments),
     /// The time until reads and tasks resume after an instance is killed or frozen.
     Failover(ForwardedArguments),
@@ -73,7 +73,7 @@ enum Benchmark {
     },
     /// A replay of rolling features compared with DuckDB's window functions, from Parquet to Parquet.
     Replay(ForwardedArguments),
-    /// The traffic of `exact()` and `new()` with many partitions, and their pauses while instances start and stop.
+    /// The traffic of `exact()` and `like_kafka_streams()` with many partitions, and their pauses while instances start and stop.
     Scale(ForwardedArguments),
     /// The best and median time of each kind of operator.
     Operators(operators::Options),

@@ -26,7 +26,7 @@ pub(crate) struct Settings {
 }
 
 fn topology(settings: &Settings, row: &Row) -> Result<Topology, BuildError> {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     builder.event_time(match settings.engine {
         Engine::Ordered => EventTime::ordered(),
         Engine::Slack => EventTime::ordered().slack(seconds(5)),

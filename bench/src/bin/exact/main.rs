@@ -1,4 +1,4 @@
-//! Measures the CPU time and the latency of `StreamsBuilder::exact()` against `new()`, both under exactly-once.
+//! Measures the CPU time and the latency of `StreamsBuilder::exact()` against `like_kafka_streams()`, both under exactly-once.
 #![expect(clippy::print_stdout, reason = "the results are the program's output")]
 mod cpu;
 mod harness;
@@ -13,7 +13,7 @@ use millstream_bench::BoxError;
 use harness::{Commits, Harness, PARTITIONS};
 use topologies::Part;
 
-/// Compares `StreamsBuilder::exact()` with `new()` under exactly-once, on a broker on loopback.
+/// Compares `StreamsBuilder::exact()` with `like_kafka_streams()` under exactly-once, on a broker on loopback.
 #[derive(Parser)]
 struct Options {
     /// What to measure, separated by commas.

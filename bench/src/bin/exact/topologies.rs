@@ -35,7 +35,7 @@ impl Mode {
 
 pub(crate) fn build(part: Part, mode: Mode, input: &str, output: &str) -> Result<Topology, BuildError> {
     let builder = match mode {
-        Mode::New => StreamsBuilder::new(),
+        Mode::New => StreamsBuilder::like_kafka_streams(),
         Mode::Exact | Mode::Sorted => StreamsBuilder::exact(),
     };
     builder.default_serde::<Bid>(json());

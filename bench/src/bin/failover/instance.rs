@@ -45,7 +45,7 @@ pub(crate) async fn serve(settings: Settings) -> Result<(), BoxError> {
     let builder = if has_lists {
         StreamsBuilder::exact()
     } else {
-        StreamsBuilder::new()
+        StreamsBuilder::like_kafka_streams()
     };
     match has_lists {
         true => drop(millstream_bench::recommendations::neighbours(&builder, topic)),

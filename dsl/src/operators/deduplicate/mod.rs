@@ -39,7 +39,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     /// then requires [`Risk::SkippedFields`](crate::topology::Risk::SkippedFields). It also fails if the results meet a
     /// store that their own input writes.
     ///
-    /// # Under `StreamsBuilder::new()`
+    /// # Under `StreamsBuilder::like_kafka_streams()`
     ///
     /// A duplicate must have the key of the original, or be in its partition. The IDs are in the store `NAME-store`.
     ///
@@ -48,7 +48,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     /// The stream is first repartitioned through `NAME-by-key-repartition`, and `NAME-by-key-store` has IDs too. Call
     /// [`repartition`](Self::repartition) first to store them once. No generated name or sub-topology ID changes.
     ///
-    /// Under `new()`, `build()` omits that topic and warns if a type has no serde, if it would move another store or a
+    /// Under `like_kafka_streams()`, `build()` omits that topic and warns if a type has no serde, if it would move another store or a
     /// merge to other tasks, if an async operator follows before the next repartition, or if the topology is ordered
     /// and other records can overtake the results of an async operator upstream.
     ///

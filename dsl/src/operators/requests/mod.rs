@@ -147,10 +147,10 @@ impl StreamsBuilder {
     /// - The command-line tool replays the dead letter of a request only with `--force`. It then gets no reply.
     /// - For historical times, use `Consumed::event_time`. An older request then does not see the newer ones. One whose
     ///   time is more than 1 s after its arrival is rejected, unless you set `max_ahead`.
-    /// - `Risk::CallerClock` gives the times and the retention of `new()`.
+    /// - `Risk::CallerClock` gives the times and the retention of `like_kafka_streams()`.
     /// - The simulator sets `LogAppendTime` itself. In the test driver, the timestamp that you pass is the arrival.
     ///
-    /// # Under `new()`
+    /// # Under `like_kafka_streams()`
     ///
     /// - The value of a retry is ignored.
     /// - A request in the wrong partition causes a warning and sees other state. Its retry can count again.

@@ -156,7 +156,7 @@ impl Features {
     /// - **It has lost records before they were read, as in a reset after retention; or a tool has set an offset.** The
     ///   latest of the next records of those partitions, or the start-up if one has none.
     /// - **It starts with `OffsetReset::Latest` or `ByDuration`.** The start-up, less the duration.
-    /// - **It has lost nothing.** Under `exact()`, its first record, or the start-up if it is empty. Under `new()`,
+    /// - **It has lost nothing.** Under `exact()`, its first record, or the start-up if it is empty. Under `like_kafka_streams()`,
     ///   always.
     /// - **It is read from its beginning after it gained partitions, without `Consumed::repartition()`.** The start-up.
     ///   `exact()` rejects that start.

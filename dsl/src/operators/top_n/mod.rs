@@ -47,7 +47,7 @@ impl<K: 'static, V: 'static> KTable<K, V> {
     /// commit. An intermediate result can then combine the rows that the partitions had at different times. Any other
     /// operator on the result, such as `map_values`, gets every update, as does the topic without a record cache.
     ///
-    /// The stores are `NAME` (the result), `NAME-ranks` and `NAME-lists`. Under `new()`, the result has an internal
+    /// The stores are `NAME` (the result), `NAME-ranks` and `NAME-lists`. Under `like_kafka_streams()`, the result has an internal
     /// binary format, so map it or pass a serde before you write it to a topic.
     ///
     /// After a change of `n`, each task rebuilds and merges its lists while it processes, also in a rolling restart. A

@@ -39,7 +39,7 @@ use crate::{
 ///   timestamp of its updates. An empty list is deleted.
 /// - Time advances as for a TTL. Expiries of one millisecond apply one by one: whole values first, then single weights,
 ///   each by key, value and arrival.
-/// - The store has an internal format. Under `new()`, map the lists or give them a serde before you write them to a
+/// - The store has an internal format. Under `like_kafka_streams()`, map the lists or give them a serde before you write them to a
 ///   topic.
 ///
 /// With a horizon, a value without any weight is deleted, and a record that is as old as the horizon or older is

@@ -202,7 +202,7 @@ fn grouped(stream: &Stream, by: Option<Key>) -> KGroupedStream<Text, Text> {
 
 /// Builds the topology of a plan. Each stream and table is written to its own topic.
 pub(crate) fn topology(plan: &Plan) -> Result<Topology, BuildError> {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     let mut built = DslHandles::default();
     for index in 0..plan.streams {
         built

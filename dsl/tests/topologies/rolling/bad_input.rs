@@ -92,7 +92,7 @@ fn invalid_definitions_fail_to_build() {
         for name in names {
             f.count(name, [days(1)]);
         }
-        let builder = StreamsBuilder::new();
+        let builder = StreamsBuilder::like_kafka_streams();
         input::<i64>(&builder).group_by_key().rolling(f, |n, _| *n).to("out");
         assert!(builder.build().err().unwrap().to_string().contains(message));
     }

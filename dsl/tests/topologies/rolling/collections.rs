@@ -64,7 +64,7 @@ fn topology(
     list: Store<String, Vec<Option<i64>>>,
     map: Store<String, Vec<(String, i64)>>,
 ) -> Result<Topology, BuildError> {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     let stores = Processing::new().with_store(list).with_store(map);
     builder
         .stream::<String, i64>("in")

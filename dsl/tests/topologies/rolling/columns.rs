@@ -19,7 +19,7 @@ fn two_operators() -> Topology {
     card.fold("text", [seconds(1)], |n| (*n < 0).then(|| "x".to_owned()), |a, _| a);
     let mut all = Rolling::<Row>::named("all");
     all.sum("sum", [millis(0)], |row| row.cents as f64);
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     let rows = input::<i64>(&builder).group_by_key().rolling(card, |n, r| {
         let (cents, features) = (*n, r.columns());
         assert_eq!(

@@ -308,7 +308,7 @@ fn results_recover_after_restoring_a_partly_written_changelog() {
 #[test]
 fn late_stream_merges_with_results_without_shifting_generated_names() {
     for event_time in [EventTime::default(), EventTime::ordered()] {
-        let builder = StreamsBuilder::new();
+        let builder = StreamsBuilder::like_kafka_streams();
         builder.event_time(event_time);
         let mut f = Rolling::<i64>::named("f").grace(millis(10));
         let [count] = f.count("count", [millis(100)]);

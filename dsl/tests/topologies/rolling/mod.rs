@@ -80,7 +80,7 @@ fn pipe_one(driver: &TopologyTestDriver, key: &str, value: i64, time: i64) -> Op
 }
 
 fn rolling(features: Rolling<i64>, show: impl Fn(&Features) -> String + Send + Sync + 'static) -> Topology {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     let groups = builder.stream::<String, i64>("in").group_by_key();
     groups.rolling(features, move |_, r| show(r)).to("out");
     builder.build().unwrap()

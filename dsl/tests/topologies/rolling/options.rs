@@ -85,7 +85,7 @@ impl Settings {
         let mut f = Rolling::named("f")
             .grace(ms(self.grace))
             .tiles(ms(self.tile), ms(self.exact_up_to));
-        let (builder, mut labels) = (StreamsBuilder::new(), Rolling::named("labels"));
+        let (builder, mut labels) = (StreamsBuilder::like_kafka_streams(), Rolling::named("labels"));
         let parts = [
             self.define(0, &mut f),
             self.define(1, &mut f),
@@ -233,7 +233,7 @@ fn invalid_options_fail_to_build() {
         (Rolling::named("l").grace(days(1)), "b", "a", 1, "on `f`, not on `l`"),
         (Rolling::named("l"), "b", "a", 0, "their start is open"),
     ] {
-        let (builder, mut f) = (StreamsBuilder::new(), Rolling::named("f"));
+        let (builder, mut f) = (StreamsBuilder::like_kafka_streams(), Rolling::named("f"));
         f.open_start().count("a", [days(horizon)]);
         labels.count(feature, [days(1)]);
         let grouped = |topic: &str| builder.stream::<String, i64>(topic).group_by_key();

@@ -328,7 +328,11 @@ fn invalid_parameters_fail_to_build() {
         (1, f64::NAN, 1, "`q` a share"),
         (1, 0.5, 0, "`sum` a half-life"),
     ] {
-        let (builder, mut f, all) = (StreamsBuilder::new(), Rolling::<i64>::named("f"), [days(1)]);
+        let (builder, mut f, all) = (
+            StreamsBuilder::like_kafka_streams(),
+            Rolling::<i64>::named("f"),
+            [days(1)],
+        );
         f.last("last", n, all, |n| *n);
         f.quantile("q", fraction, all, |n| *n);
         f.decayed_sum("sum", millis(half_life), all, |n| *n);

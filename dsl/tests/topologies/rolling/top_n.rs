@@ -17,7 +17,7 @@ type Query<N> = Queryable<i64, Vec<(String, N)>>;
 
 /// Builds a ranking in which the last three digits of a value are its group, and the other digits its score.
 fn ranking<N: Numeric>(n: usize, score: fn(i64) -> N) -> (Topology, Query<N::Number>) {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     let table = builder.table::<String, i64>("in");
     let best = table.top_n(
         "best",

@@ -70,7 +70,7 @@ async fn the_pending_calls_of_the_released_version_are_published() {
     cluster
         .write("recommendations", StringSerde, StringSerde, records)
         .unwrap();
-    let (builder, called) = (StreamsBuilder::new(), Arc::new(Notify::new()));
+    let (builder, called) = (StreamsBuilder::like_kafka_streams(), Arc::new(Notify::new()));
     let on_call = called.clone();
     let call = move |_: Call<String, Option<String>>| {
         on_call.notify_one();

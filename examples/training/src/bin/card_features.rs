@@ -1,6 +1,6 @@
 //! The twelve window features of the Fraud Detection Handbook: `card_features TRANSACTIONS.parquet FEATURES.parquet`.
 //!
-//! It uses `new()` with ordering. Each output key occurs once, so the repartition that `exact()` adds before `to` would
+//! It uses `like_kafka_streams()` with ordering. Each output key occurs once, so the repartition that `exact()` adds before `to` would
 //! only cost time.
 use millstream::{prelude::*, replay::Replay};
 use millstream_files::Parquet;
@@ -39,7 +39,7 @@ fn topology() -> Result<Topology, BuildError> {
         .delayed(delay)
         .mean("risk", windows, |row| row.transaction.tx_fraud);
 
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     builder.event_time(EventTime::ordered());
     builder.default_serde::<Transaction>(msgpack());
     builder.default_serde::<Row>(msgpack());

@@ -101,7 +101,7 @@ pub(crate) fn build(case: &Json, recorder: &Arc<Recorder>) -> BuildResult<BuiltT
     }
     let mut ctx = StepContext {
         case,
-        builder: StreamsBuilder::with_config(config),
+        builder: StreamsBuilder::like_kafka_streams_with_config(config),
         recorder: recorder.clone(),
         catalogue: Catalogue::default(),
         handles: HashMap::new(),

@@ -29,7 +29,7 @@ pub(crate) fn topology_with(
     application: Application,
     number: impl Serde<Option<i64>> + 'static,
 ) -> Result<Topology, millstream::dsl::topology::BuildError> {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     match application {
         Application::Relay => builder.stream::<String, String>("in").to(OUTPUT),
         Application::Count | Application::CachedCount => builder

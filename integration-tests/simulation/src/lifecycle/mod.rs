@@ -101,7 +101,7 @@ pub fn run(seed: u64, trace: bool) -> Result<Result<Run, Failure>, String> {
 }
 
 fn topology(sources: [&str; 2]) -> Result<Topology, String> {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     for source in sources {
         let records = builder.stream::<String, String>(source).group_by_key();
         let rows = records.reduce_with(|row, id| format!("{row} {id}"), source);

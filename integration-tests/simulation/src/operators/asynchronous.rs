@@ -99,7 +99,7 @@ where
 }
 
 fn topology(setup: &mut Setup, kind: TopologyKind, order: CallOrder) -> StreamsBuilder {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     let (input, calls) = (
         builder.stream::<i64, i64>(INPUT),
         options(setup, "score", order, || FALLBACK),

@@ -33,7 +33,7 @@ fn case(setup: &mut Setup) -> Result<Case, String> {
 }
 
 fn copy(setup: &mut Setup) -> Result<Case, String> {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     let input = builder.stream::<i64, i64>(INPUT);
     match setup.next_below(4) {
         0 => input.select_key(|_, n| n % 5).repartition().to(OUTPUT),
@@ -58,7 +58,7 @@ fn copy(setup: &mut Setup) -> Result<Case, String> {
 /// Merges two live sources into short windows without a grace period. No outage or failover may make a record late.
 fn windows(setup: &mut Setup) -> Result<Case, String> {
     const OTHER: &str = "other";
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     let time = EventTime::ordered().max_delay(millis(100));
     builder.event_time(setup.pick(&[time, time.close_when_idle(millis(200))]));
     let [first, second] = [INPUT, OTHER].map(|topic| builder.stream::<i64, i64>(topic));

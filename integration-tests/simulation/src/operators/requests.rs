@@ -104,7 +104,7 @@ fn feed(simulator: Simulator, (number, attempt): (usize, &Attempt)) -> Simulator
 }
 
 fn case(setup: &mut Setup) -> Result<Case, String> {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     let (groups, attempts) = (define(setup, &builder), draw_attempts(setup));
     let simulator = setup.simulator(&builder)?.topic(SECOND_TOPIC, SECOND_TOPIC_PARTITIONS);
     let simulator = attempts.iter().enumerate().fold(simulator, feed);

@@ -118,7 +118,7 @@ fn features(setup: &mut Setup) -> Result<Case, String> {
         has_distinct.then(|| f.distinct("values", all, |n| n / 1_000)),
         f.fold("xor", all, |n| *n, |a, b| a ^ b),
     );
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     let input = builder.stream::<i64, i64>(INPUT);
     // With the least memory, the operator's cache holds only one to three such keys.
     let keys = Grouped::new().key_serde(Padded(if setup.has_least_memory { 50_000 } else { 0 }));
@@ -180,7 +180,7 @@ fn features(setup: &mut Setup) -> Result<Case, String> {
 
 fn top_n(setup: &mut Setup) -> Result<Case, String> {
     let (n, groups) = (setup.pick(&[1, 2, 4]), setup.pick(&[1, 4, 40]));
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     let best =
         builder
             .table::<i64, i64>(INPUT)
@@ -262,7 +262,7 @@ fn collections(setup: &mut Setup) -> Result<Case, String> {
     let stores = Processing::new()
         .with_store(Store::<i64, Vec<i64>>::list("list").ttl(millis(ttl)))
         .with_store(Store::<i64, Vec<(i64, i64)>>::map("map").ttl(millis(ttl)).caching(true));
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     builder
         .stream::<i64, i64>(INPUT)
         .process_values_with(|| RecentValues, stores)

@@ -59,7 +59,7 @@ fn keyed_function(state: &mut i64, event: &KeyedEvent<'_, i64>) -> (i64, Vec<(St
 }
 
 fn topology(setup: &mut Setup, kind: TopologyKind) -> StreamsBuilder {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     let (input, ttl) = (builder.stream::<i64, i64>(INPUT), millis(TTL_MS.cast_unsigned()));
     let options = if setup.next_below(4) == 0 {
         Keyed::named("state").in_memory()

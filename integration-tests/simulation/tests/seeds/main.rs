@@ -153,7 +153,7 @@ fn a_history_that_compares_nothing_fails() {
 }
 
 fn counting() -> Simulator {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     builder
         .stream::<String, String>("in")
         .group_by_key()
@@ -250,7 +250,7 @@ fn unsupported_settings_are_rejected_with_a_message() {
 
 #[test]
 fn a_topology_that_fails_ends_the_run() {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     builder
         .stream::<String, String>("in")
         .try_map_values(|v| v.parse::<i64>())

@@ -48,7 +48,7 @@ pub(super) async fn run(arguments: Arguments) -> Result<(), BoxError> {
     }
     let builder = match arguments.exact {
         true => StreamsBuilder::exact(),
-        false => StreamsBuilder::new(),
+        false => StreamsBuilder::like_kafka_streams(),
     };
     let mut requests = builder.requests::<i64, i64>(input, output);
     if arguments.repartition {

@@ -17,7 +17,7 @@ pub(super) struct Arguments {
 pub(super) async fn run(arguments: Arguments) -> Result<(), BoxError> {
     let Arguments { common, revision } = arguments;
     let trigger = common.state_dir.clone().unwrap_or_default().join("hang");
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     let mut input = builder.stream::<String, String>("in").peek(move |_, _| {
         if std::fs::remove_file(&trigger).is_ok() {
             std::thread::sleep(Duration::from_secs(600));

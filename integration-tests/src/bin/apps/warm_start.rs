@@ -58,7 +58,7 @@ pub(super) async fn run(arguments: Arguments) -> Result<(), BoxError> {
         cut_over,
         rows,
     } = arguments;
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     builder.event_time(EventTime::ordered());
     let payments = builder.stream(Consumed::<String, i64>::topic("payments").history_before(cut_over));
     let payments = payments.peek(|_, n| slow_down(*n));

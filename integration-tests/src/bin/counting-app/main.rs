@@ -121,7 +121,7 @@ fn user_code(value: &str, patched: bool) -> Result<String, String> {
 fn topology(args: &Args) -> Result<Topology, Failure> {
     let builder = match args.exact {
         true => StreamsBuilder::exact(),
-        false => StreamsBuilder::new(),
+        false => StreamsBuilder::like_kafka_streams(),
     };
     if args.sequenced {
         let (patched, processing_time) = (args.patched, Duration::from_millis(args.slow_ms));

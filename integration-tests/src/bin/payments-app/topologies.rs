@@ -28,7 +28,7 @@ type Payments = KStream<String, Payment>;
 type Rows = KStream<String, String>;
 
 pub(crate) fn all(input: &str, output: &str, grace: Duration, outage_file: PathBuf) -> Result<Topology, BuildError> {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     // The default `max_delay` of one second is too short for the test's producer on a busy machine.
     builder.event_time(EventTime::ordered().max_delay(seconds(4)));
     let recent = Materialized::named("logins").ttl(minutes(10));

@@ -51,7 +51,7 @@ fn queries_find_keys_written_with_the_default_partitioner_of_librdkafka() {
     }
     producer.flush(TIMEOUT).unwrap();
 
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     let counts = builder
         .stream::<String, String>(&*topic)
         .group_by_key()

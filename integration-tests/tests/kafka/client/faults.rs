@@ -27,7 +27,7 @@ impl Counting {
         let out = format!("{name}-out");
         observer.create_topic(name, 8).unwrap();
         observer.create_topic(&out, 8).unwrap();
-        let builder = StreamsBuilder::new();
+        let builder = StreamsBuilder::like_kafka_streams();
         builder
             .stream::<String, String>(name)
             .group_by_key()

@@ -142,7 +142,7 @@ fn migration_and_rollback_keep_exact_counts() {
 
 /// The same joins as in `Application.java`.
 fn joins() -> Topology {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     let table = |name: &str| builder.table_with::<String, String>(name, Materialized::named(format!("{name}-rows")));
     let both = |left: &String, right: &String| format!("{left}|{right}");
     let prices = table("prices");
@@ -218,7 +218,7 @@ fn sales_topics() -> Vec<String> {
 
 /// Builds the "finals" topology of `Application.java`. It uses every kind of store that saves a clock in its changelog.
 fn finals() -> Topology {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     let sales = builder.stream::<String, String>(Consumed::topics(sales_topics()));
     let publish = |name: &'static str, counts: KTable<Windowed<String>, i64>| {
         let result = move |window: &Windowed<String>, count: &Option<i64>| {

@@ -26,12 +26,12 @@ fn run(server: &KafkaServer, topology: Topology) -> MetricsSnapshot {
 
 #[test]
 fn one_thread_commits_2000_partitions() {
-    commit_2000_partitions(StreamsBuilder::new());
+    commit_2000_partitions(StreamsBuilder::like_kafka_streams());
 }
 
 #[test]
 fn one_thread_commits_2000_ordered_partitions() {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     builder.event_time(EventTime::ordered());
     commit_2000_partitions(builder);
 }
@@ -80,7 +80,7 @@ fn few_transactions_abort_under_a_tight_producer_quota() {
     ];
     let quota = ["--alter", "--add-config", "producer_byte_rate=200000"];
     kafka_tool(&server, "ConfigCommand", &[&client[..], &quota].concat());
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     // At a millisecond per record, the output is 1 MB per second.
     let work = |_: &String, _: &String| std::thread::sleep(Duration::from_millis(1));
     builder.stream::<String, String>("in").peek(work).to("out");

@@ -14,7 +14,7 @@ use crate::support::{TIMEOUT, exactly_once, unique, until};
 
 /// Writes the final count of each key and minute, and a running count downstream of a repartition topic.
 fn topology(input: &str, output: &str) -> Topology {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     let events = builder.stream::<String, i64>(input);
     let windows = events.group_by_key().windowed_by(TimeWindows::of(minutes(1)));
     let closed = windows.emit(EmitStrategy::OnWindowClose).count().to_stream();

@@ -12,7 +12,7 @@ const HTML: &str = "<img src=x onerror=document.title='broken'>";
 
 /// Builds a topology of at least thirty operators in three sub-topologies.
 fn topology() -> Topology {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     let orders = builder.stream::<String, String>("orders");
     let customers = builder.table::<String, String>("customers");
     let checked = (0..8).fold(orders.clone(), |stream, n| {

@@ -12,7 +12,7 @@ use crate::support::{TIMEOUT, committed_counts, count_by_key, until};
 async fn run(server: &KafkaServer, id: &str, first: Option<GroupProtocol>, expected: GroupKind) {
     let dirs = [(); 2].map(|()| tempfile::tempdir().unwrap());
     let start = |index: usize, protocol: Option<GroupProtocol>| {
-        let builder = StreamsBuilder::new();
+        let builder = StreamsBuilder::like_kafka_streams();
         let _ = builder
             .stream::<String, String>("in")
             .group_by_key()

@@ -18,7 +18,7 @@ async fn start_totals(server: &KafkaServer, name: &str, dir: &Path) -> KafkaStre
     let [input, shared, own] = ["in", "shared", "own"].map(|topic| format!("{name}-{topic}"));
     let cluster = server.access().connect().unwrap();
     cluster.create_topics(&[&input, &shared, &own], 3).unwrap();
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     let source = Consumed::<String, i64>::topic(input).value_serde(json());
     let numbers = builder.requests(source, Replies::to(shared).or_to(own));
     let totals = numbers.repartition().group_by_key().reduce(|a, b| a + b);

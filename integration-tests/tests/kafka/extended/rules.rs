@@ -8,7 +8,7 @@ const LEAD_MS: i64 = 2_000;
 
 /// Replies to each payment with the limit that is valid at its time, and with the time at which that limit took effect.
 fn topology([payments, replies, rules, unreadable]: &[String; 4]) -> Topology {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     let rules = Consumed::<String, i64>::topic(rules.as_str()).on_error(LogAndContinue);
     let rules = rules.dead_letters(unreadable.as_str());
     let rules = builder.versioned_global_table::<String, i64>(rules, millis(LEAD_MS.unsigned_abs()));

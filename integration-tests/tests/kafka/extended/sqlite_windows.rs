@@ -31,7 +31,7 @@ fn ordered_records_equal_the_range_windows_of_sqlite() {
         f.max("max", all, |n| *n),
         f.mean("mean", all, |n| *n),
     );
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     let results = builder
         .stream::<String, i64>("in")
         .group_by_key()

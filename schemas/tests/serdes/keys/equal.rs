@@ -42,7 +42,7 @@ fn stores_and_joins_find_the_keys_of_other_producers() -> Outcome {
 fn the_sides_of_a_join_may_have_different_key_serdes() -> Outcome {
     let serdes: [SharedSerde<String>; 2] = [Arc::new(StringSerde), Arc::new(json())];
     for (left, right) in [(&serdes[0], &serdes[1]), (&serdes[1], &serdes[0])] {
-        let builder = StreamsBuilder::new();
+        let builder = StreamsBuilder::like_kafka_streams();
         let table = |name, key: &SharedSerde<String>| builder.table(Consumed::topic(name).with(key.clone(), I64Serde));
         table("left", left)
             .join(&table("right", right), |a, b| a + b)
@@ -59,7 +59,11 @@ fn the_sides_of_a_join_may_have_different_key_serdes() -> Outcome {
 #[tokio::test]
 async fn a_join_after_select_key_finds_the_rows_of_another_producer() -> Outcome {
     for (_, format) in Format::all() {
-        let (cluster, dir, builder) = (MemoryCluster::new(), tempfile::tempdir()?, StreamsBuilder::new());
+        let (cluster, dir, builder) = (
+            MemoryCluster::new(),
+            tempfile::tempdir()?,
+            StreamsBuilder::like_kafka_streams(),
+        );
         cluster.create_topics(&["customers", "orders", "out"], 1)?;
         let customers = builder.table(Consumed::topic("customers").with(format.serde(0), StringSerde));
         builder
@@ -89,7 +93,11 @@ async fn a_join_after_select_key_finds_the_rows_of_another_producer() -> Outcome
 #[tokio::test]
 async fn repartitioning_sends_all_encodings_of_a_key_to_one_partition() -> Outcome {
     for (_, format) in Format::all() {
-        let (cluster, dir, builder) = (MemoryCluster::new(), tempfile::tempdir()?, StreamsBuilder::new());
+        let (cluster, dir, builder) = (
+            MemoryCluster::new(),
+            tempfile::tempdir()?,
+            StreamsBuilder::like_kafka_streams(),
+        );
         cluster.create_topics(&["in"], 5)?;
         let clicks = builder.stream(Consumed::topic("in").with(format.serde(0), StringSerde));
         let _ = clicks.repartition().group_by_key().count_with("counts");
@@ -143,7 +151,7 @@ impl Serde<Labels> for UnorderedMapSerde {
 fn a_foreign_key_join_keeps_rows_that_contain_a_hash_map() -> Outcome {
     let serdes: [SharedSerde<Labels>; 2] = [Arc::new(json()), Arc::new(UnorderedMapSerde)];
     for (serde, derived) in serdes.iter().flat_map(|serde| [(serde, false), (serde, true)]) {
-        let builder = StreamsBuilder::new();
+        let builder = StreamsBuilder::like_kafka_streams();
         builder.default_serde(serde.clone());
         let mut orders = builder.table(Consumed::topic("orders").with(StringSerde, serde.clone()));
         if derived {
@@ -174,7 +182,7 @@ fn a_foreign_key_join_keeps_rows_that_contain_a_hash_map() -> Outcome {
 
 #[test]
 fn responses_for_earlier_versions_of_a_row_are_dropped() -> Outcome {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     let orders = builder.stream::<String, String>("orders").flat_map_values(|_| {
         [
             labels("a"),
@@ -213,7 +221,7 @@ fn a_key_may_contain_a_hash_map_and_a_hash_set() -> Outcome {
         Arc::new(registry.avro_of(schema)?),
     ];
     for serde in serdes {
-        let builder = StreamsBuilder::new();
+        let builder = StreamsBuilder::like_kafka_streams();
         builder.default_serde(serde.clone());
         let grouped = builder
             .stream::<String, String>("in")

@@ -19,7 +19,7 @@ fn source(topic: &str, keys: &SharedSerde<Key>) -> Consumed<Key, String> {
 
 /// Builds a topology that counts repartitioned clicks. `build` adds further operators to it.
 fn counting(keys: &SharedSerde<Key>, build: Build) -> Topology {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     let clicks = builder
         .stream(source("clicks", keys))
         .repartition_with(Repartitioned::named("clicks"));

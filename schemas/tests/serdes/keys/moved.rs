@@ -385,7 +385,7 @@ impl Processor<Key, String, Key, String> for ClickHistory {
 }
 
 fn topology_with_timers_and_ttl(keys: &SharedSerde<Key>) -> Topology {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     builder.default_serde(keys.clone());
     let clicks = builder
         .stream(Consumed::<Key, String>::topic("clicks").with(keys.clone(), StringSerde))

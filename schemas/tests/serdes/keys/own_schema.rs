@@ -16,7 +16,7 @@ use super::recording::{Format, Key, application};
 use crate::support::{KEY, Outcome, assert_fails, schema};
 
 fn counting(keys: SharedSerde<Key>) -> Topology {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     builder.default_serde(keys);
     let _ = builder
         .stream::<i64, i64>("in")
@@ -150,7 +150,7 @@ async fn a_partitioner_keeps_rows_reachable_under_a_new_schema() -> Outcome {
     let (cluster, dir) = (MemoryCluster::new(), tempfile::tempdir()?);
     cluster.create_topics(&["in"], 4)?;
     let topology = |repartitioned: Repartitioned<Key, i64>| {
-        let builder = StreamsBuilder::new();
+        let builder = StreamsBuilder::like_kafka_streams();
         let keyed = builder.stream::<i64, i64>("in").select_key(|id, _| Key { id: *id });
         let _ = keyed
             .repartition_with(repartitioned)
@@ -181,7 +181,7 @@ async fn stored_key_check_works_when_registration_is_disabled() -> Outcome {
     registry.register("in-key", &schema(KEY))?;
     cluster.create_topics(&["in"], 1)?;
     for count in 1..3 {
-        let (builder, keys) = (StreamsBuilder::new(), || {
+        let (builder, keys) = (StreamsBuilder::like_kafka_streams(), || {
             registry.avro_of::<Key>(KEY).unwrap().never_register()
         });
         let _ = builder

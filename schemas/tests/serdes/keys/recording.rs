@@ -74,7 +74,7 @@ impl Format {
     pub(super) fn topology(&self) -> Topology {
         let mut config = TopologyConfig::default();
         config.optimizations.reuse_table_source_topics = self.0.is_some();
-        let builder = StreamsBuilder::with_config(config);
+        let builder = StreamsBuilder::like_kafka_streams_with_config(config);
         let topic = |name: &str| Consumed::<Key, String>::topic(name).with(self.serde(0), StringSerde);
         let clicks = builder.stream(topic("clicks"));
         let grouped = clicks.group_by_key();

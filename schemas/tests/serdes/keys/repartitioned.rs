@@ -62,7 +62,7 @@ fn aggregate(clicks: &KStream<Key, String>) {
 
 /// Builds a topology in which the stores of three sub-topologies must be repartitioned: clicks, visits and orders.
 pub(super) fn topology(keys: &SharedSerde<Key>) -> Topology {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     let by_key = |topic: &str| {
         let stream = builder.stream(Consumed::<Key, String>::topic(topic).with(keys.clone(), StringSerde));
         stream.repartition_with(Repartitioned::named(topic))

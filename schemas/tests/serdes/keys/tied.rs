@@ -12,7 +12,7 @@ const PARTITIONS: i32 = 3;
 pub(super) const IDS: std::ops::Range<i64> = 0..12;
 
 pub(super) fn topology(format: &Format) -> Topology {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     let source = |topic: &str| Consumed::<Key, String>::topic(topic).with(format.serde(0), StringSerde);
     let by_key = |topic: &str| {
         let stream = builder.stream(source(topic));

@@ -12,7 +12,7 @@ pub(super) const IDS: std::ops::Range<i64> = 0..8;
 const SOURCE_PARTITIONS: i32 = 2;
 
 pub(super) fn topology(format: &Format) -> Topology {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     let source = |topic: &str| Consumed::<Key, String>::topic(topic).with(format.serde(0), StringSerde);
     let names = builder.table_with(source("names"), "names");
     let named = |label: &'static str, stream: KStream<Key, String>| {

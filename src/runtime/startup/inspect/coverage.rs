@@ -215,7 +215,7 @@ impl Source<'_> {
         let deleted = cut
             .map(|(_, time)| time.map_or(now, |time| time.saturating_add(1)))
             .max();
-        // `new()` takes a topic from which nothing was deleted for all that has ever happened.
+        // `like_kafka_streams()` takes a topic from which nothing was deleted for all that has ever happened.
         let begins = is_new && self.topology.event_time().is_exact();
         let has_grown =
             is_new && self.divides_state && heads.fit_fewer_partitions(count_in(&bounds, self.topic.name()));

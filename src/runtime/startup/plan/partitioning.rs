@@ -97,7 +97,7 @@ pub(super) fn check_internal_topics(cx: Context<'_>, plan: &mut Plan) {
 }
 
 /// Rejects the start if an operator's topics differ in their partition counts. If the operator already has state,
-/// `new()` only warns, because a running application may be correct: its topics may have no key in common.
+/// `like_kafka_streams()` only warns, because a running application may be correct: its topics may have no key in common.
 pub(super) fn check_keyed_inputs(cx: Context<'_>, plan: &mut Plan) -> Known {
     let (topology, application_id, counts) = (cx.topology, &cx.config.application_id, counts(cx, plan));
     for keyed in topology.plan().keyed_inputs() {

@@ -109,8 +109,9 @@ impl<'a> Review<'a> {
                 Some(found) => {
                     let error = changed(format!("{what}: {loss} ({found}). Remedy: {remedy}")).advised(OVERRIDE_ADVICE);
                     let is_topic = self.old.repartition_topics.contains(name) || self.new.history.contains_key(name);
+                    let is_store = !is_topic && *risk != Risk::LaterResults;
                     plan.rejections
-                        .push(if is_topic { error } else { error.store(&**name) });
+                        .push(if is_store { error.store(&**name) } else { error });
                 }
                 None => {
                     plan.assumes_no_other_version |= *risk == Risk::Conflict;

@@ -26,6 +26,7 @@ pub(super) fn find(review: &Review<'_>, plan: &Plan, name: &str, risk: Risk) -> 
             count(facts, Counted::Unread(topics), "or more records are unprocessed")
         }
         Risk::ProcessedInput | Risk::LoadedHistory => history_conflict(review, name, risk),
+        Risk::LaterResults => Ok(Some("with any input".to_owned())),
         Risk::UnstoredRows => {
             // Without a stored manifest, the store may seem new although it existed before.
             let Some(store) = review.new.stores.get(name).filter(|_| review.has_manifest()) else {

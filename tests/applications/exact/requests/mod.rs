@@ -19,7 +19,7 @@ fn build(is_exact: bool, define: impl FnOnce(&StreamsBuilder)) -> Topology {
     let builder = if is_exact {
         StreamsBuilder::exact()
     } else {
-        StreamsBuilder::new()
+        StreamsBuilder::like_kafka_streams()
     };
     builder.event_time(EventTime::ordered().max_delay(millis(50)));
     define(&builder);

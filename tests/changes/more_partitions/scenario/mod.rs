@@ -11,7 +11,7 @@ pub(crate) const BEFORE: &[i64] = &[0, 1, 2, 3, 4];
 pub(crate) const AFTER: &[i64] = &[5, 6, 7, 10];
 
 pub(crate) fn topology(is_ordered: bool) -> Topology {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     if is_ordered {
         builder.event_time(EventTime::ordered().max_delay(millis(50)));
     }

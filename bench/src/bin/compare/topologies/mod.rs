@@ -15,7 +15,7 @@ pub(crate) fn build(job: &Job) -> Result<Topology, BoxError> {
         builder: if job.exact || job.topology == "neighbours" {
             StreamsBuilder::exact()
         } else {
-            StreamsBuilder::new()
+            StreamsBuilder::like_kafka_streams()
         },
         job,
     };

@@ -55,6 +55,8 @@ pub enum Risk {
     UnstoredRows,
     /// Records in the history topic of a source topic, or any processed input.
     LoadedHistory,
+    /// The results from now on, whatever the cluster has.
+    LaterResults,
 }
 
 impl Verdict {
@@ -155,11 +157,22 @@ fn needed_values<'a>(old: &'a Manifest, new: &'a Manifest) -> impl Iterator<Item
 
 /// The topics and stores that differ between the builders have their own verdicts.
 fn builder_change(old: &Manifest, new: &Manifest) -> Option<Change> {
-    let [before, now] = [old, new].map(|manifest| if manifest.exact { "exact" } else { "new" });
-    (before != now).then(|| Change {
+    let (what, verdict) = match (old.exact, new.exact) {
+        (false, true) => ("the topology is now exact", Verdict::Compatible),
+        (true, false) => (
+            "the topology was exact and is not any more",
+            rejected(
+                Risk::LaterResults,
+                "its results could depend on the number and speed of the instances",
+                "build it with StreamsBuilder::exact()",
+            ),
+        ),
+        _ => return None,
+    };
+    Some(Change {
         name: "topology".to_owned(),
-        what: format!("the builder was StreamsBuilder::{before}() and is StreamsBuilder::{now}()"),
-        verdict: Verdict::Compatible,
+        what: what.to_owned(),
+        verdict,
     })
 }
 

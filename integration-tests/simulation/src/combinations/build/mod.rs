@@ -76,7 +76,7 @@ impl TableKey for Windowed<i64> {
 pub(super) fn declare(plan: &Plan, nodes: usize, output: Option<usize>, origin: i64) -> Result<StreamsBuilder, String> {
     let builder = match plan.exact {
         Some(_) => StreamsBuilder::exact(),
-        None => StreamsBuilder::new(),
+        None => StreamsBuilder::like_kafka_streams(),
     };
     for risk in plan.exact.iter().flat_map(|exact| &exact.accepted) {
         builder.accept(*risk);

@@ -1,4 +1,4 @@
-//! Turns a drawn change into one between two exact topologies, from `new()` to `exact()`, or to `deduplicate_per_key`.
+//! Turns a drawn change into one between two exact topologies, from `like_kafka_streams()` to `exact()`, or to `deduplicate_per_key`.
 
 use super::super::draw;
 use super::super::exact::Exact;

@@ -30,7 +30,7 @@ impl Verdicts {
             Edit::Branch(_) => "operator added or removed",
             Edit::Stateless => "generated names",
             Edit::Ordering => "ordering",
-            Edit::Exact => "new() to exact(), or back",
+            Edit::Exact => "to exact(), or back",
             Edit::Guarantee => "guarantee",
             Edit::KeyField(_) if !keys::changes_partitions(plan) => "key encoding, same partitions",
             Edit::KeyField(_) if is_ordered => "key encoding, other partitions, ordered",

@@ -61,7 +61,7 @@ impl Exact {
 }
 
 impl Plan {
-    /// Returns whether the plan has `exact()` and no setting. One with a change keeps those that were drawn for `new()`.
+    /// Returns whether the plan has `exact()` and no setting. One with a change keeps those that were drawn for `like_kafka_streams()`.
     pub(super) fn is_only_exact(&self) -> bool {
         self.exact.is_some() && self.change.is_none()
     }

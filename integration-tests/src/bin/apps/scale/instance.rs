@@ -19,7 +19,7 @@ pub(crate) async fn run(arguments: Arguments) -> Result<(), BoxError> {
     let id = &arguments.id;
     let builder = match id.starts_with("exact") {
         true => StreamsBuilder::exact(),
-        false => StreamsBuilder::new(),
+        false => StreamsBuilder::like_kafka_streams(),
     };
     let values = builder.stream::<i64, i64>(format!("{id}.in"));
     let groups = values.group_by(|_, value| if *value < 0 { *value } else { value % KEYS });

@@ -1,4 +1,4 @@
-//! `cargo xtask bench scale`: what `exact()` and `new()` send to the broker, and how long their output pauses.
+//! `cargo xtask bench scale`: what `exact()` and `like_kafka_streams()` send to the broker, and how long their output pauses.
 #![expect(clippy::print_stdout, reason = "the results are the program's output")]
 mod application;
 mod capacity;
@@ -22,7 +22,7 @@ const PERIOD: Duration = Duration::from_secs(20);
 /// It covers the wait of a closing instance.
 const EVENT: Duration = Duration::from_secs(30);
 
-/// Compares `StreamsBuilder::exact()` with `new()` under exactly-once, through a counting proxy.
+/// Compares `StreamsBuilder::exact()` with `like_kafka_streams()` under exactly-once, through a counting proxy.
 #[derive(clap::Args)]
 pub(crate) struct Options {
     /// The partition counts, separated by commas.

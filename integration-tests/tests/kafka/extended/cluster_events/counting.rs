@@ -56,7 +56,7 @@ impl Counting {
             if observer.partitions(&name).unwrap() == 0 {
                 observer.create_topic(&name, 1).unwrap();
             }
-            let builder = StreamsBuilder::new();
+            let builder = StreamsBuilder::like_kafka_streams();
             let source = builder.stream(Consumed::<String, String>::topic(input).offset_reset(reset));
             let counts = source.group_by_key().count_with(Materialized::named("counts"));
             counts.to_stream().to(name.as_str());

@@ -16,7 +16,7 @@ const LISTING: &str = "listing";
 const GLOBAL: &str = "global";
 
 fn application(kafka: &Kafka, id: &str, input: &str, state: &Path) -> (KafkaStreamsBuilder, Topology) {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     if id == GLOBAL {
         let _ = builder.global_table::<String, String>(input);
     } else {

@@ -128,7 +128,7 @@ impl Broker {
         observer.create_topic(&input, 4).unwrap();
         observer.create_topic(&output, 1).unwrap();
         observer.produce(&input, &records()).unwrap();
-        let builder = StreamsBuilder::new();
+        let builder = StreamsBuilder::like_kafka_streams();
         let counts = builder
             .stream::<String, String>(&*input)
             .group_by(|key, _| key.to_uppercase())

@@ -24,7 +24,7 @@ const PARTITIONS: i32 = 6;
 
 /// Processing blocks while `gate` is locked for writing.
 fn topology(gate: Arc<RwLock<()>>) -> Topology {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     let payments = builder
         .stream::<String, i64>("payments")
         .peek(move |_, _| drop(gate.read()));

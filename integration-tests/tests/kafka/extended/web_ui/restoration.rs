@@ -14,7 +14,7 @@ use super::{Browser, check_layout};
 use crate::support::{TIMEOUT, done, until, waker};
 
 fn topology() -> Topology {
-    let builder = StreamsBuilder::new();
+    let builder = StreamsBuilder::like_kafka_streams();
     let rates = builder.global_table_with::<String, i64>("rates", Materialized::named("all-rates"));
     let tiers = builder.table::<i64, i64>("tiers");
     let orders = builder.stream::<String, i64>("orders");
