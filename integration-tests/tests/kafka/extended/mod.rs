@@ -5,6 +5,7 @@ mod broker_limits;
 mod broker_time;
 mod chaos_smoke;
 mod cluster_events;
+mod defaults_upgrade;
 mod disorder;
 mod fetch_sessions;
 mod kerberos;

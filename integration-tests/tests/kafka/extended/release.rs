@@ -14,17 +14,22 @@ const SOURCES: &str = "integration-tests/src/bin";
 
 /// Returns the path of the program. `main` is its source file in `src/bin`. `MILLSTREAM_TEST_RELEASED_APP` names a prebuilt one.
 pub(super) fn build(commit: &str, main: &str) -> PathBuf {
-    build_with(commit, main, "")
+    build_with(commit, (main, None), "")
+}
+
+/// Like `build`, for a program of one file that the release does not have.
+pub(super) fn build_source(commit: &str, name: &str, source: &str) -> PathBuf {
+    build_with(commit, (&format!("{name}.rs"), Some(source)), "")
 }
 
 /// Like `build`, with the adapters for PostgreSQL and Redis.
 pub(super) fn build_with_sinks(commit: &str, main: &str) -> PathBuf {
     let connectors =
         r#"millstream-connectors = { path = "../millstream/connectors", features = ["postgres", "redis"] }"#;
-    build_with(commit, main, connectors)
+    build_with(commit, (main, None), connectors)
 }
 
-fn build_with(commit: &str, main: &str, dependency: &str) -> PathBuf {
+fn build_with(commit: &str, (main, source): (&str, Option<&str>), dependency: &str) -> PathBuf {
     // The programs of one release share a directory.
     static BUILDING: Mutex<()> = Mutex::new(());
     if let Some(prebuilt) = env::var_os("MILLSTREAM_TEST_RELEASED_APP") {
@@ -37,6 +42,9 @@ fn build_with(commit: &str, main: &str, dependency: &str) -> PathBuf {
     extract(PROGRAMS, SOURCES, &app);
     let name = main.split(['/', '.']).next().unwrap();
     let main = app.join(SOURCES).join(main);
+    if let Some(source) = source {
+        fs::write(&main, source).unwrap();
+    }
     let manifest = format!(
         r#"
         [workspace]
@@ -52,7 +60,7 @@ fn build_with(commit: &str, main: &str, dependency: &str) -> PathBuf {
         clap = {{ version = "4", features = ["derive"] }}
         serde = {{ version = "1", features = ["derive"] }}
         serde_json = "1"
-        tokio = "1"
+        tokio = {{ version = "1", features = ["rt-multi-thread"] }}
         tracing-subscriber = {{ version = "0.3", default-features = false, features = ["fmt"] }}
         [profile.dev]
         debug = false
