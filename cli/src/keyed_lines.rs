@@ -4,7 +4,7 @@ use std::{
     path::Path,
 };
 
-use millstream_files::internal::flags::{extension, open_text};
+use millstream_files::flags::{extension, open_text};
 use serde_json::Value;
 
 use crate::{

@@ -14,7 +14,7 @@ use millstream::{
 };
 use millstream_files::{
     FileInput,
-    internal::flags::{FileFlags, key_warnings},
+    flags::{FileFlags, key_warnings},
 };
 use serde_json::{Value, json};
 use tempfile::NamedTempFile;

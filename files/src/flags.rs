@@ -1,4 +1,4 @@
-//! The input options as command-line flags, for Millstream's own programs. Not a stable interface.
+//! The input options as command-line flags of `clap`, as the examples and the command-line tool have them.
 use std::{io::BufRead, path::Path};
 
 use serde::de::DeserializeOwned;
@@ -22,6 +22,10 @@ pub fn key_warnings(key: &str) -> impl Iterator<Item = &'static str> {
     found.map(|(_, warning)| *warning)
 }
 
+#[allow(
+    missing_docs,
+    reason = "clap would print the comment as the description of the command"
+)]
 #[derive(clap::Args, Debug)]
 pub struct FileFlags {
     /// The format of files without a known extension.
@@ -51,6 +55,7 @@ pub struct FileFlags {
     /// Read CSV as Windows-1252, unless it has a byte-order mark.
     #[arg(long)]
     windows_1252: bool,
+    /// Opens the files of a pattern with these options.
 }
 
 impl FileFlags {

@@ -28,6 +28,7 @@ impl Format {
 }
 
 /// Returns the extension in lower case, ignoring `.gz`.
+#[cfg_attr(not(feature = "_flags"), expect(unreachable_pub, reason = "only `flags` exports it"))]
 pub fn extension(path: &Path) -> String {
     let name = path.file_name().unwrap_or_default().to_string_lossy().to_lowercase();
     let name = name.strip_suffix(".gz").unwrap_or(&name);

@@ -18,8 +18,7 @@
 //! ```
 #![warn(missing_debug_implementations)]
 #[cfg(feature = "_flags")]
-#[allow(missing_docs, reason = "public only in `internal`")]
-mod flags;
+pub mod flags;
 mod format;
 #[cfg(doctest)]
 #[doc = include_str!("../../docs/files.md")]
@@ -32,20 +31,9 @@ mod write;
 #[cfg(feature = "parquet")]
 pub use format::Parquet;
 pub use format::{Csv, JsonLines};
-pub use read::{FileInput, Quoting};
+pub use read::{FileInput, Quoting, list_columns};
 pub use time::{TimeUnit, Timestamp};
 pub use write::FileOutput;
-
-/// For the other crates of Millstream. It is no API, and changes with any release.
-#[doc(hidden)]
-pub mod internal {
-    pub use crate::read::list_columns;
-
-    #[cfg(feature = "_flags")]
-    pub mod flags {
-        pub use crate::flags::*;
-    }
-}
 
 /// The maximum size of a CSV row or a JSON line. It also bounds the search for the end of an unclosed quote.
 const MAX_ROW_BYTES: usize = 8 << 20;

@@ -3,7 +3,7 @@ use std::process::ExitCode;
 
 use clap::Parser;
 use millstream_examples::{log::log_to_terminal, recommendations};
-use millstream_files::internal::flags::FileFlags;
+use millstream_files::flags::FileFlags;
 
 #[tokio::main]
 async fn main() -> ExitCode {

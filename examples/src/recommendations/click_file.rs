@@ -6,7 +6,7 @@ use std::{
 
 use millstream::replay::{Input, InputError, MemoryInput};
 use millstream_examples_common::files::{TIME, find_column, matches_candidate};
-use millstream_files::internal::flags::FileFlags;
+use millstream_files::flags::FileFlags;
 use serde::Deserialize;
 
 use super::Click;
@@ -75,7 +75,7 @@ impl ClickFile {
         let choose = |given: &Option<String>, usual: &[&str], flag: &str| {
             given.clone().or_else(|| find_column(&names, usual)).ok_or_else(|| {
                 let is_known = |name: &str| matches_candidate(name, &[TIME, &visits[..], &items[..]].concat());
-                let choices = millstream_files::internal::list_columns(&names, is_known);
+                let choices = millstream_files::list_columns(&names, is_known);
                 let choices = choices.map_or(", or a header row".to_owned(), |names| format!(" with one of: {names}"));
                 format!("no column has a usual name for the {flag}; add `--{flag} COLUMN`{choices}")
             })

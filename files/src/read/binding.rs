@@ -6,7 +6,7 @@ use crate::{VALUE_COLUMN, problem::Problem};
 const LISTED_COLUMNS: usize = 40;
 
 /// Lists the column names for an error message. In a file without a header, `names` is really the first row of data,
-/// which must not be logged. Returns `None` if that may be the case. Not a stable interface.
+/// which must not be logged. Returns `None` if that may be the case.
 pub fn list_columns(names: &[String], is_known: impl Fn(&str) -> bool) -> Option<String> {
     is_header(names, is_known).then(|| join_columns(names))
 }

@@ -28,6 +28,7 @@ pub(super) struct CsvSource {
     records: Records<Box<dyn BufRead + Send>>,
     bytes_read: Arc<AtomicU64>,
     quoting: Quoting,
+    is_windows_1252: bool,
     names: Vec<String>,
     /// The number of header fields, including blank ones at the end. A row may include or omit those unnamed columns.
     max_width: usize,
@@ -53,7 +54,11 @@ impl CsvSource {
             }
             None => {
                 records.skip_lines(dialect.header_line - 1)?;
-                (read_header(&mut records, settings)?, records.width())
+                let names = read_header(&mut records, settings)?;
+                if text.encoding == WINDOWS_1252 {
+                    check_is_not_utf8(&records)?;
+                }
+                (names, records.width())
             }
         };
         Ok(Self {
@@ -62,6 +67,7 @@ impl CsvSource {
             max_width,
             records,
             quoting: settings.quoting,
+            is_windows_1252: text.encoding == WINDOWS_1252,
             bytes_read: text.bytes_read,
             notations: dialect.notations,
         })
@@ -104,12 +110,29 @@ fn read_header(records: &mut Records<impl BufRead>, settings: &Settings) -> Resu
     (0..records.used_width()).map(name).collect()
 }
 
+/// Windows-1252 has a character for every byte, so it would read UTF-8 without an error: `ë` as `Ã«`.
+fn check_is_not_utf8(records: &Records<impl BufRead>) -> Result<(), Problem> {
+    let fields = (0..records.width()).map(|index| records.field(index));
+    let mut fields = fields.filter(|field| !field.is_ascii()).peekable();
+    let was_utf8 = |field| str::from_utf8(&WINDOWS_1252.encode(&String::from_utf8_lossy(field)).0).is_ok();
+    match fields.peek().is_some() && fields.all(was_utf8) {
+        true => Err(Problem::file(
+            format!("the text in line {} is UTF-8, not Windows-1252", records.line),
+            "save every file as UTF-8, and remove `windows_1252`",
+        )),
+        false => Ok(()),
+    }
+}
+
 impl Source for CsvSource {
     fn advance(&mut self) -> Result<bool, Problem> {
         while self.records.advance()? {
             // Malformed quoting may have merged rows or shifted columns. Otherwise it affects only its own field.
             if self.records.spans_lines || self.records.width() != self.max_width {
                 self.records.quotes.check_record()?;
+            }
+            if self.is_windows_1252 {
+                check_is_not_utf8(&self.records)?;
             }
             self.header_may_be_data &= self.records.used_width() == 0;
             match self.records.used_width() {

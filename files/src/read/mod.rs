@@ -289,7 +289,7 @@ impl<V: DeserializeOwned, K> FileInput<V, K> {
     }
 
     /// Reads CSV without a byte-order mark as Windows-1252, which covers Latin-1. By default, a row that is not UTF-8 is
-    /// a bad row, and such a header is an error.
+    /// a bad row, and such a header is an error. With this option, a row in UTF-8 is an error unless it is all ASCII.
     pub fn windows_1252(mut self) -> Self {
         self.decoder.settings.is_windows_1252 = true;
         self

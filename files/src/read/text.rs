@@ -22,6 +22,7 @@ pub(crate) struct Text {
     pub(crate) reader: Box<dyn BufRead + Send>,
     /// The number of bytes read from the file, before decompression and decoding. It is used to report progress.
     pub(super) bytes_read: Arc<AtomicU64>,
+    pub(super) encoding: &'static Encoding,
 }
 
 impl Text {
@@ -47,7 +48,11 @@ impl Text {
             bytes = Box::new(Transcoder(BufReader::new(bytes), decoder));
         }
         let reader = Box::new(BufReader::with_capacity(BUFFER_BYTES, bytes));
-        Ok(Self { reader, bytes_read })
+        Ok(Self {
+            reader,
+            bytes_read,
+            encoding,
+        })
     }
 
     /// Returns the first bytes without consuming them.

@@ -116,14 +116,31 @@ fn column_names_supply_or_replace_a_header() {
 #[test]
 fn windows_1252_values_need_the_option() {
     let folder = Folder::new();
-    folder.put("p.csv", b"card,at,note,amount\n\xe9,0,\x80\x9f,1\n\xc3\xa9,0,,2\n");
+    folder.put(
+        "p.csv",
+        b"card,at,note,amount\n\xe9,0,\x80\x9f,1\na,0,\x84Spa\xdf\x93,2\n",
+    );
     assert!(read(folder.open("p.csv"), line).unwrap_err().contains("`windows_1252`"));
     assert_eq!(
         read(folder.open("p.csv").windows_1252(), line).unwrap(),
-        ["é 1 €Ÿ", "Ã© 2 -"]
+        ["é 1 €Ÿ", "a 2 „Spaß“"]
     );
     folder.put("p.csv", "\u{feff}card,at,note,amount\né,0,,2\n");
     assert_eq!(read(folder.open("p.csv").windows_1252(), line).unwrap(), ["é 2 -"]);
+}
+
+#[test]
+fn utf8_is_not_misread_as_windows_1252() {
+    let folder = Folder::new();
+    for (content, place) in [
+        (&b"card,at,amount\nzo\xc3\xab,0,1\n"[..], "line 2"),
+        (b"card,at,amount\nzo\xeb,0,1\nzo\xc3\xab,0,1\n", "line 3"),
+        (b"card,at,amount,geb\xc3\xbchr\na,0,1,2\n", "line 1"),
+    ] {
+        folder.put("p.csv", content);
+        let input = folder.open::<Payment>("p.csv").windows_1252();
+        assert_fails(input, &["p.csv", place, "is UTF-8", "remove `windows_1252`"]);
+    }
 }
 
 #[test]

@@ -1,6 +1,6 @@
 //! Rewrites an error of `millstream-files` for the command line, and adds the commands that may avoid it.
 use millstream_examples_common::files::find_column;
-use millstream_files::internal::flags::FileFlags;
+use millstream_files::flags::FileFlags;
 
 use crate::{columns::find_date, payments::Layout};
 

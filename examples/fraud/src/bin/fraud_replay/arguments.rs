@@ -3,7 +3,7 @@ use std::path::PathBuf;
 
 use clap::Parser;
 use millstream_examples_common::files::check_output;
-use millstream_files::{FileInput, FileOutput, internal::flags::FileFlags};
+use millstream_files::{FileInput, FileOutput, flags::FileFlags};
 use serde::de::DeserializeOwned;
 
 use crate::{columns::Columns, rules::Verdict};

@@ -96,7 +96,7 @@ impl Columns {
                                 .iter()
                                 .any(|candidates| matches_candidate(name, candidates))
                     };
-                    let advice = match millstream_files::internal::list_columns(names, is_known) {
+                    let advice = match millstream_files::list_columns(names, is_known) {
                         Some(names) => format!("add `--{flag} COLUMN` with one of: {names}"),
                         None => format!("add `--{flag} COLUMN`, or add a header row if there is none"),
                     };
