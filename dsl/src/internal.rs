@@ -22,6 +22,7 @@ pub use crate::{
         source_errors::SourceErrors,
         time::{Clocks, grace::ExpiredResults, held::Held, saved::SavedClock, schedule::DueUntil, stamp::Stamp},
         versioned_tables::CompleteUntil,
+        warnings::is_in_seconds,
     },
     operators::{asynchronous::held_row, requests::headers as request_headers},
     ordered::IntoOrdered,

@@ -235,6 +235,22 @@ async fn a_cut_over_before_all_history_fails_the_start() {
     );
 }
 
+#[tokio::test]
+async fn a_history_in_seconds_fails_the_start() {
+    let (env, cut_over) = (TestEnv::new(&["in", "out"], 1), ago(HOUR));
+    env.write("in", [("a", 1, cut_over)]);
+    let run = |time| {
+        let topology = totals(true, input().history_before(cut_over));
+        env.run_as(env.app().history("in", file(10, &[time])), topology)
+    };
+    let error = run((cut_over - 1) / 1_000).await.unwrap_err();
+    assert_error(&error, ErrorKind::Configuration, "seems to be in seconds");
+    assert_eq!(env.read("out"), []);
+    reset(&env);
+    run(cut_over - 1).await.unwrap();
+    assert_eq!(Vec::from_iter(env.values("out", "a").into_iter().map(i64::abs)), [11]);
+}
+
 /// The value is the event time, and the whole topic was written after the cut-over.
 #[tokio::test]
 async fn a_gap_is_found_by_event_time() {

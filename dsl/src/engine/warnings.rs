@@ -76,7 +76,7 @@ pub(crate) struct Warnings {
 const PLAUSIBLE_SECONDS: std::ops::Range<i64> = 1_000_000_000..4_000_000_000;
 
 /// Whether an event time is a date in seconds. Only a real date in the Kafka timestamp tells it from the small times of a test.
-pub(crate) fn is_in_seconds(event_time: i64, kafka_timestamp: i64) -> bool {
+pub fn is_in_seconds(event_time: i64, kafka_timestamp: i64) -> bool {
     PLAUSIBLE_SECONDS.contains(&event_time) && kafka_timestamp >= PLAUSIBLE_SECONDS.start * 1_000
 }
 

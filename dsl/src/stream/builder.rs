@@ -253,6 +253,7 @@ impl StreamsBuilder {
         inner.stream_sources.push(crate::topology::StreamSource {
             node,
             name: declared_name,
+            extractor_site: consumed.extractor_site,
             topics: consumed.topics,
             reset: consumed.reset,
             max_ahead: consumed.max_ahead,

@@ -78,6 +78,8 @@ pub struct Consumed<K, V> {
     pub(crate) key: Option<SharedSerde<K>>,
     pub(crate) value: Option<SharedSerde<V>>,
     pub(crate) extractor: TimestampExtractor<K, V>,
+    /// Where the extractor was set. Functions cannot be compared, so this identifies it.
+    pub(super) extractor_site: crate::topology::CallSite,
     pub(crate) tombstone_time: Option<super::timestamps::Custom<K, ()>>,
     /// Whether a panic of the extractor goes to a handler. See `extractor_panics.rs` for the default.
     pub(crate) routes_extractor_panics: Option<bool>,
@@ -105,6 +107,7 @@ impl<K: 'static, V: 'static> Consumed<K, V> {
             key: None,
             value: None,
             extractor: TimestampExtractor::default(),
+            extractor_site: Default::default(),
             tombstone_time: None,
             routes_extractor_panics: None,
             max_ahead: None,
@@ -189,8 +192,9 @@ impl<K: 'static, V: 'static> Consumed<K, V> {
     /// ```
     #[doc(alias = "withTimestampExtractor")]
     #[must_use]
+    #[track_caller]
     pub fn timestamps(mut self, extractor: TimestampExtractor<K, V>) -> Self {
-        self.extractor = extractor;
+        (self.extractor, self.extractor_site) = (extractor, crate::topology::CallSite::caller());
         self
     }
     /// Takes event time from the value, in milliseconds since the epoch. A negative result drops the record, or in an
@@ -211,6 +215,7 @@ impl<K: 'static, V: 'static> Consumed<K, V> {
     /// assert!(builder.build().is_ok());
     /// ```
     #[must_use]
+    #[track_caller]
     pub fn event_time(mut self, time_ms: impl Fn(&V) -> i64 + Send + Sync + 'static) -> Self {
         self.routes_extractor_panics = Some(true);
         self.timestamps(TimestampExtractor::<K, V>::custom(move |record| time_ms(record.value)))

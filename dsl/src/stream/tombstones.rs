@@ -10,16 +10,16 @@ use crate::{
 
 /// No default suits both a backfill and a quiet table.
 const NO_TOMBSTONE_TIME: &str = "its rows have a time of their own, but a tombstone has no value to take one from; add \
-    `.tombstone_time(|tombstone| tombstone.timestamp)` to its Consumed if rows reach Kafka at about their event time, or \
-    `.tombstone_time(|tombstone| tombstone.partition_time.max(0))` if they can be much older, as in a backfill";
+    `.tombstone_time(|t| t.timestamp.max(t.partition_time))` to its Consumed if rows reach Kafka at about their event time, \
+    or `.tombstone_time(|t| t.partition_time.max(0))` if they can be much older, as in a backfill";
 
 impl<K: 'static, V: 'static> Consumed<K, V> {
     /// Sets the event time of the tombstones of a table with [`event_time`](Self::event_time) or another custom
     /// extractor, which cannot be called without a value. It has no effect on a stream.
     ///
     /// An [exact](super::StreamsBuilder::exact) topology requires it for such a table, unless the table is global or its
-    /// value type can hold the null. `|tombstone| tombstone.timestamp` suits rows that reach Kafka at about their event
-    /// time. `|tombstone| tombstone.partition_time.max(0)` deletes directly after the earlier rows, as a backfill needs.
+    /// value type can hold the null. `|t| t.timestamp.max(t.partition_time)` suits rows that reach Kafka at about their event
+    /// time. `|t| t.partition_time.max(0)` deletes directly after the earlier rows, as a backfill needs.
     ///
     /// In other topologies, a tombstone has its Kafka timestamp by default. With [`sort_within`](Self::sort_within), that
     /// is raised to the time of the newest earlier row of its partition.

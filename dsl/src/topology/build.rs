@@ -65,8 +65,9 @@ fn merge_sources(builder: &mut Builder) {
             "another stream of its topics has a different max_ahead"
         } else if first.sort_bound != source.sort_bound {
             "another stream of its topics has a different sort_within or written_by"
-        } else if builder.own_times.contains_key(&source.name) && !builder.own_times.contains_key(&first.name) {
-            "set its event_time or extractor on the first stream of its topics; that one applies to all"
+        } else if builder.own_times.contains_key(&source.name) && first.extractor_site != source.extractor_site {
+            "a topic has one event time: set event_time or an extractor only on the first stream of its topics; that one \
+             applies to all"
         } else if source.handles_errors {
             "set on_error and dead_letters on the first stream of its topics; they apply to all"
         } else if first.cut_over != source.cut_over {

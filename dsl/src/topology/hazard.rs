@@ -9,7 +9,8 @@ use crate::{serde::SharedSerde, window::JoinWindows};
 
 const NULLABLE_KEY: &str = "its key can be null, and such records would be dropped; to leave them out, call \
     `.drop_null_keys_with(\"with-key\")` on its stream, as in `.select_key(..).drop_null_keys_with(\"with-key\").group_by_key()` \
-    instead of `.group_by(..)`; to keep them, give them a key, as with `.unwrap_or_default()`";
+    instead of `.group_by(..)`, with another name for each such call; if the key has an explicit serde, pass its inner serde to \
+    the operator as `key_serde`, or the stored keys change; to keep them, give them a key, as with `.unwrap_or_default()`";
 const NULLABLE_GROUP: &str = "its group can be null, and such rows would be dropped; give them a group, as with \
     `.unwrap_or_default()`, which a `filter` before it leaves empty";
 

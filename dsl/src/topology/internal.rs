@@ -20,6 +20,7 @@ pub(crate) type BuilderRef = Rc<RefCell<Builder>>;
 pub(crate) struct StreamSource {
     pub(crate) node: GraphId,
     pub(crate) name: Arc<str>,
+    pub(crate) extractor_site: CallSite,
     pub(crate) topics: SourceTopics,
     pub(crate) reset: Option<OffsetReset>,
     pub(crate) max_ahead: Option<std::time::Duration>,

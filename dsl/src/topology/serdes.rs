@@ -56,7 +56,12 @@ impl Serdes {
     /// so recognizes no null.
     pub(super) fn is_too_late<T: 'static>(&self, serde: &SharedSerde<T>) -> bool {
         let was_found = self.lookups.borrow().get(&TypeId::of::<T>()).copied();
-        was_found.is_some_and(|was_found| was_found || serde.null().is_some())
+        let earlier = self
+            .chosen_serdes
+            .get(&TypeId::of::<T>())
+            .and_then(|serde| serde.downcast_ref::<SharedSerde<T>>());
+        let is_repeated = serde.is_json() && earlier.is_some_and(|earlier| earlier.is_json());
+        !is_repeated && was_found.is_some_and(|was_found| was_found || serde.null().is_some())
     }
 
     pub(super) fn get<T: 'static>(&self) -> Option<SharedSerde<T>> {

@@ -162,4 +162,11 @@ fn a_default_serde_must_precede_the_use_of_another() {
         b.default_serde::<i64>(json());
     });
     assert_rejected(late, "read and write `i64`");
+    let repeated = build(|b| {
+        for topic in ["a", "b"] {
+            b.default_serde::<i64>(json());
+            b.stream::<String, i64>(topic).to(format!("{topic}-out").as_str());
+        }
+    });
+    repeated.unwrap();
 }

@@ -169,4 +169,8 @@ fn the_time_of_a_second_stream_of_a_topic_is_not_ignored() {
         "{error}"
     );
     build(|b| copy(b, [timed("in"), "in".into()])).unwrap();
+    let later = Consumed::<String, i64>::topic("in").event_time(|time| time + 1);
+    let error = build(|b| copy(b, [timed("in"), later])).unwrap_err();
+    assert!(error.contains("a topic has one event time"), "{error}");
+    build(|b| copy(b, [timed("in"), timed("in")])).unwrap();
 }

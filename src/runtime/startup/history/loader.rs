@@ -16,7 +16,10 @@ use crate::{
     clock::Now,
     cluster::{Cluster, Isolation, internal::NoopWaker},
     config::StreamsConfig,
-    dsl::{internal::HistoryPlan, topology::Topology},
+    dsl::{
+        internal::{HistoryPlan, is_in_seconds},
+        topology::Topology,
+    },
     error::{Error, ErrorKind, Result},
     runtime::{
         io::{
@@ -311,6 +314,15 @@ impl Loader {
         if end.is_complete
             && let Some(times) = self.batches.as_ref().and_then(|batches| (batches.records.times)())
         {
+            if self.topology.event_time().is_exact()
+                && !times.is_empty()
+                && is_in_seconds(*times.start(), self.cut_over)
+            {
+                let message = format!("the time {} of its first row seems to be in seconds", times.start());
+                return Err(Failure::Fatal(Error::new(ErrorKind::Configuration, message).advised(
+                    "give the rows times in milliseconds since the epoch, and load the history again after `millstream reset`",
+                )));
+            }
             if end.rows == 0 && !times.is_empty() && self.topology.plan().refuses_missing_history() {
                 return Err(Failure::Fatal(self.all_rows_are_later(*times.start())));
             }
