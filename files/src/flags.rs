@@ -55,10 +55,10 @@ pub struct FileFlags {
     /// Read CSV as Windows-1252, unless it has a byte-order mark.
     #[arg(long)]
     windows_1252: bool,
-    /// Opens the files of a pattern with these options.
 }
 
 impl FileFlags {
+    /// Opens the files of a pattern with these options.
     pub fn open<V: DeserializeOwned>(&self, pattern: &Path) -> FileInput<V> {
         let mut input = FileInput::new(pattern, self.file_format);
         input = self.time_format.iter().fold(input, FileInput::time_format);

@@ -246,6 +246,11 @@ impl KafkaStreams {
                 Err(Error::new(
                     ErrorKind::BrokerUnavailable,
                     format!("the group coordinator did not respond within {limit:?}{cause}"),
+                )
+                .advised(
+                    "check bootstrap_servers, the network and the security settings; exactly-once also needs as many brokers as \
+                     their transaction.state.log.replication.factor, by default 3: lower it, or set \
+                     processing_guarantee(ProcessingGuarantee::AtLeastOnce)",
                 ))
             }
         }

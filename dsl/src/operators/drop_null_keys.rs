@@ -1,6 +1,4 @@
 //! `drop_null_keys`: filters out null keys and unwraps the key type.
-use std::sync::Arc;
-
 use crate::{
     engine::{Children, ProcessResult, Receiver, Record, TaskContext},
     stream::{Derived, KStream, Named},
@@ -20,10 +18,10 @@ impl<K, V> Receiver<Option<K>, V> for DropNullKeys<K, V> {
 }
 
 impl<K: 'static, V: 'static> KStream<Option<K>, V> {
-    /// Filters out records with a null key and unwraps the key type. They do not count as dropped records. An exact
-    /// topology requires this before an aggregation, `rolling`, `to_table`, `process_keyed` or `process_async`.
+    /// Filters out records with a null key and unwraps the key type. They do not count as dropped records.
     ///
-    /// The result has the default serde of `K`. If the key had another, pass that to the next operator.
+    /// The result has the default serde of `K`; if the key had another, pass that to the next operator. The call also shifts
+    /// the generated names after it, so an application with state accepts [`Risk::NullKeys`](crate::topology::Risk::NullKeys) instead.
     ///
     /// ```
     /// # use millstream_dsl::internal::millstream;
@@ -39,31 +37,7 @@ impl<K: 'static, V: 'static> KStream<Option<K>, V> {
     #[must_use]
     #[track_caller]
     pub fn drop_null_keys(&self) -> KStream<K, V> {
-        self.add_null_filter(self.next_name(&Named::default(), "KSTREAM-FILTER-"))
-    }
-
-    /// Like [`drop_null_keys`](Self::drop_null_keys), with a name. Adding it changes no generated name of another operator,
-    /// store or topic.
-    ///
-    /// ```
-    /// # use millstream_dsl::internal::millstream;
-    /// use millstream::prelude::*;
-    /// let builder = StreamsBuilder::exact();
-    /// let keyed = builder.stream::<Option<String>, i64>("in").drop_null_keys_with("with-key");
-    /// let _ = keyed.group_by_key().count();
-    /// assert!(builder.build()?.describe().contains("STATE-STORE-0000000001"));
-    /// # Ok::<(), BuildError>(())
-    /// ```
-    #[must_use]
-    #[track_caller]
-    pub fn drop_null_keys_with(&self, name: &str) -> KStream<K, V> {
-        let name = name.into();
-        self.builder.borrow_mut().check_name(&name);
-        self.add_null_filter(name)
-    }
-
-    #[track_caller]
-    fn add_null_filter(&self, name: Arc<str>) -> KStream<K, V> {
+        let name = self.next_name(&Named::default(), "KSTREAM-FILTER-");
         // The key is the same, so the partitioning stays.
         let derived = Derived {
             key_serde: None,

@@ -55,7 +55,11 @@ impl<K: 'static, V: 'static> Consumed<K, V> {
             }
             None if is_custom && builder.event_time.exact => {
                 let value = value.clone();
-                builder.violation_if(name, NO_TOMBSTONE_TIME.into(), Box::new(move || value.null().is_none()));
+                builder.violation_if(
+                    name,
+                    NO_TOMBSTONE_TIME.into(),
+                    Box::new(move |_| value.null().is_none()),
+                );
             }
             _ => {}
         }

@@ -7,12 +7,11 @@ use super::{
 };
 use crate::{serde::SharedSerde, window::JoinWindows};
 
-const NULLABLE_KEY: &str = "its key can be null, and such records would be dropped; to leave them out, call \
-    `.drop_null_keys_with(\"with-key\")` on its stream, as in `.select_key(..).drop_null_keys_with(\"with-key\").group_by_key()` \
-    instead of `.group_by(..)`, with another name for each such call; if the key has an explicit serde, pass its inner serde to \
-    the operator as `key_serde`, or the stored keys change; to keep them, give them a key, as with `.unwrap_or_default()`";
-const NULLABLE_GROUP: &str = "its group can be null, and such rows would be dropped; give them a group, as with \
-    `.unwrap_or_default()`, which a `filter` before it leaves empty";
+const NULLABLE_KEY: &str = "its key can be null, and such records would be dropped; add `builder.accept(Risk::NullKeys);` to \
+    drop them, which keeps the names and the stored keys of an existing application; a new one can instead call \
+    `.drop_null_keys()` on the stream, or give such records a key, as with `.unwrap_or_default()`";
+const NULLABLE_GROUP: &str = "its group can be null, and such rows would be dropped; add `builder.accept(Risk::NullKeys);` to \
+    drop them, or give them a group, as with `.unwrap_or_default()`";
 
 /// One place where results can differ from those of the sequential program.
 #[derive(Clone)]
@@ -236,7 +235,9 @@ impl Builder {
         if self.event_time.exact {
             let key = key.clone();
             // A key that is always null has a rejection of its own.
-            let is_nullable = move || key.null().is_some() && !is_always_null(&key);
+            let is_nullable = move |accepted: &[Risk]| {
+                !accepted.contains(&Risk::NullKeys) && key.null().is_some() && !is_always_null(&key)
+            };
             self.violation_if(name, message.to_owned(), Box::new(is_nullable));
         }
     }

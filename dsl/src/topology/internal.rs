@@ -49,7 +49,7 @@ impl<K, V> Clone for JoinTopic<K, V> {
     }
 }
 
-type Condition = Box<dyn Fn() -> bool>;
+type Condition = Box<dyn Fn(&[super::Risk]) -> bool>;
 
 /// The logical graph while the DSL is used.
 #[derive(Default)]
@@ -196,7 +196,10 @@ impl Builder {
     /// so a violation that was recorded in a closure is reported at the source line of its operator.
     pub(crate) fn all_violations(&self, sites: &HashMap<Arc<str>, CallSite>) -> Vec<Violation> {
         let mut all = Vec::from_iter(self.violations.iter().cloned().chain(self.serdes.resolve_deferred()));
-        let applying = self.possible_violations.iter().filter(|(.., applies)| applies());
+        let applying = self
+            .possible_violations
+            .iter()
+            .filter(|(.., applies)| applies(&self.accepted));
         all.extend(applying.map(|(violation, site, _)| (violation.clone(), *site)));
         let located = all.into_iter().map(|(Violation { kind, name, message }, site)| {
             let node = self.nodes.iter().rfind(|node| node.name == name);

@@ -47,6 +47,8 @@ pub enum Risk {
     /// `deduplicate` sends a computed value through its topics in serialized form, so the value loses any field that its serde
     /// skips. If your serdes read back every field, this changes no value.
     SkippedFields,
+    /// An operator that keeps state for each key drops the records whose key is null, and counts them as dropped.
+    NullKeys,
 }
 
 impl Risk {

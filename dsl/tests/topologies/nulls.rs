@@ -68,11 +68,13 @@ fn nullable(builder: &StreamsBuilder) -> Nullable {
 #[test]
 fn a_keyed_operator_needs_a_key_that_cannot_be_null() {
     for (rejected, fixed) in keyed_operators().into_iter().zip(keyed_operators()) {
-        assert_rejected(
-            build(|b| rejected(&nullable(b))),
-            r#"`.drop_null_keys_with("with-key")`"#,
-        );
-        build(|b| fixed(&nullable(b).drop_null_keys_with("with-key"))).unwrap();
+        assert_rejected(build(|b| rejected(&nullable(b))), "`.drop_null_keys()`");
+        build(|b| fixed(&nullable(b).drop_null_keys())).unwrap();
+        build(|b| {
+            rejected(&nullable(b));
+            b.accept(Risk::NullKeys);
+        })
+        .unwrap();
     }
 }
 
@@ -86,13 +88,13 @@ fn a_key_whose_serde_is_known_only_in_build_is_checked_too() {
 }
 
 #[test]
-fn dropping_null_keys_keeps_the_generated_names_and_the_results() {
+fn accepting_null_keys_keeps_the_generated_names_and_the_results() {
     let positive = |key: &String, n: &i64| (*n > 0).then(|| key.clone());
     let (old, new) = (StreamsBuilder::like_kafka_streams(), StreamsBuilder::exact());
     old.event_time(EventTime::ordered());
     old.stream("in").group_by(positive).count().to_stream().to("out");
-    let keyed = new.stream("in").select_key(positive).drop_null_keys_with("with-key");
-    keyed.group_by_key().count().to_stream().to("out");
+    new.accept(Risk::NullKeys);
+    new.stream("in").group_by(positive).count().to_stream().to("out");
     let [old, new] = [old, new].map(|builder| {
         let driver = TopologyTestDriver::new(&builder.build().unwrap()).unwrap();
         for n in [1_i64, 0, 2] {
@@ -120,6 +122,11 @@ fn the_group_of_a_table_cannot_be_null() {
     let rejected = build(|b| _ = rows(b).group_by(move |_, n| (group(n), *n)).count());
     assert_rejected(rejected, "`.unwrap_or_default()`");
     build(|b| _ = rows(b).group_by(move |_, n| (group(n).unwrap_or_default(), *n)).count()).unwrap();
+    build(|b| {
+        b.accept(Risk::NullKeys);
+        _ = rows(b).group_by(move |_, n| (group(n), *n)).count();
+    })
+    .unwrap();
 }
 
 #[test]

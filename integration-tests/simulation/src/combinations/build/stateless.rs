@@ -77,10 +77,7 @@ impl NodeBuilder<'_> {
                 if self.plan.omissions().null_filter {
                     drop(nullable.group_by_key().count());
                 }
-                match self.plan.is_only_exact() {
-                    true => nullable.drop_null_keys_with(&self.name()),
-                    false => nullable.drop_null_keys(),
-                }
+                nullable.drop_null_keys()
             }
             Rekeying::FlatMap => stream.flat_map(all),
             Rekeying::Process => {

@@ -33,7 +33,7 @@ const ADVICE: [(&str, &str, Edit); 17] = [
     ("`.sort_within(seconds(0))`", "state a bound", |plan, _| supply(&mut plan.exact_mut().omissions.bounds)),
     ("`.tombstone_time(", "state the time of tombstones", |plan, _| supply(&mut plan.exact_mut().omissions.tombstone_time)),
     ("multiply it by 1_000", "convert seconds", |plan, _| supply(&mut plan.exact_mut().omissions.unit)),
-    ("`.drop_null_keys_with(", "drop null keys", |plan, _| supply(&mut plan.exact_mut().omissions.null_filter)),
+    ("`.drop_null_keys()`", "drop null keys", |plan, _| supply(&mut plan.exact_mut().omissions.null_filter)),
     ("before the first source", "move default_serde", |plan, _| supply(plan.exact_mut().omissions.has_late_serde.as_mut()?)),
 ];
 

@@ -23,6 +23,7 @@ fn topology(name: &str, is_exact: bool) -> Result<Topology, BuildError> {
         false => StreamsBuilder::like_kafka_streams(),
     };
     builder.accept(Risk::SkippedFields); // step
+    builder.accept(Risk::NullKeys); // step
     let cards = timed(format!("{name}-cards"), is_exact);
     let cards = cards.tombstone_time(|tombstone| tombstone.timestamp); // step
     let cards = builder.table(cards);
@@ -39,7 +40,6 @@ fn topology(name: &str, is_exact: bool) -> Result<Topology, BuildError> {
     totals.to(format!("{name}-totals"));
     payments
         .select_key(|_, time| (time % 3 > 0).then(|| (time % 3).to_string()))
-        .drop_null_keys_with("with-key") // step
         .group_by_key()
         .count()
         .to_stream()
