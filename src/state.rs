@@ -2,5 +2,5 @@
 pub(crate) use millstream_state::internal;
 #[doc(inline)]
 pub use millstream_state::{
-    Header, Headers, Result, StateEngine, StateError, StoreBackend, StoreKind, StoreSpec, clean_up,
+    Header, Headers, MemoryDisk, Result, StateEngine, StateError, StoreBackend, StoreKind, StoreSpec, clean_up,
 };

@@ -22,6 +22,7 @@ mod task;
 #[cfg(test)]
 mod test_random;
 
+pub use database::disk::MemoryDisk;
 pub use error::{Result, StateError};
 pub use headers::{Header, Headers};
 pub use instance::engine::{StateEngine, clean_up};

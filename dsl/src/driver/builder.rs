@@ -197,7 +197,7 @@ impl<'t> DriverBuilder<'t> {
     /// ```
     /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
-    /// use millstream_state::{internal::MemoryDisk, StateEngine};
+    /// use millstream_state::{MemoryDisk, StateEngine};
     /// let builder = StreamsBuilder::exact();
     /// builder.table_with::<String, i64>("in", Materialized::named("rows"));
     /// let topology = builder.build()?;

@@ -58,6 +58,7 @@ mod wrapper;
 
 #[doc(inline)]
 pub use calls::CallMetrics;
+pub use context::TaskContext;
 pub(crate) use current_record::copy_into;
 pub use dropped::{DropReason, DroppedRecords};
 pub(crate) use error::HandlerState;
@@ -81,7 +82,6 @@ pub use wrapper::{Around, ProcessorWrapper, WrappedPunctuation, WrappedRecord};
 pub(crate) use self::{
     caches::TableCache,
     collector::{Collector, CollectorError, NoOutput, OutgoingRecord, SinkIndex, SinkTopic},
-    context::TaskContext,
     deadlines::Deadlines,
     disorder::DisorderLog,
     environment::TaskEnvironment,

@@ -527,7 +527,7 @@ impl StreamsBuilder {
     /// ```
     /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
-    /// use millstream::{dsl::engine::{Around, ProcessResult, WrappedRecord}, internal::dsl::TaskContext};
+    /// use millstream::dsl::engine::{Around, ProcessResult, TaskContext, WrappedRecord};
     /// use std::{
     ///     rc::Rc,
     ///     sync::{Arc, Mutex},

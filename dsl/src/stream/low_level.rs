@@ -92,7 +92,7 @@ impl TopologyBuilder {
     /// ```
     /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;
-    /// use millstream::{dsl::{engine::{Around, ProcessResult, WrappedRecord}, topology::TopologyBuilder}, internal::dsl::TaskContext};
+    /// use millstream::dsl::{engine::{Around, ProcessResult, TaskContext, WrappedRecord}, topology::TopologyBuilder};
     /// use std::{rc::Rc, sync::{Arc, atomic::{AtomicUsize, Ordering}}};
     /// struct Pass;
     /// impl Processor<String, i64, String, i64> for Pass {

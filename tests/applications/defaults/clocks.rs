@@ -45,7 +45,7 @@ async fn joined_after_a_deletion(customers: Consumed<String, i64>) -> Outcome<us
 
 #[tokio::test(flavor = "multi_thread")]
 async fn one_tombstone_does_not_hide_the_later_rows_of_a_backfill() {
-    let remedy = "`.tombstone_time(|tombstone| tombstone.partition_time.max(0))`";
+    let remedy = "`.tombstone_time(|t| t.partition_time.max(0))`";
     assert_refused(joined_after_a_deletion(timed("customers")).await, remedy);
 }
 
