@@ -81,6 +81,7 @@ impl DebeziumTables for StreamsBuilder {
 /// let builder = StreamsBuilder::exact();
 /// let _people: KTable<i64, serde_json::Value> = DebeziumTable::named("people", "pg.public.people", I64Serde)
 ///     .keep_unchanged_columns()
+///     .consumed(|source| source.sort_within(seconds(0)))
 ///     .materialized(|store| store.caching(false))
 ///     .build(&builder);
 /// assert_eq!(builder.build()?.subtopologies().len(), 2);

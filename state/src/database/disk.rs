@@ -11,7 +11,7 @@ use crate::{Result, StateError, StoreSpec};
 /// An in-memory state directory that outlives the engines opened on it, for crash simulations.
 ///
 /// ```
-/// use millstream_state::{internal::MemoryDisk, StateEngine};
+/// use millstream_state::{MemoryDisk, StateEngine};
 ///
 /// let disk = MemoryDisk::new("instance-1");
 /// let engine = StateEngine::on_memory_disk(&disk);

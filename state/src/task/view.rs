@@ -51,7 +51,8 @@ impl Drop for ViewOwner {
 ///
 /// ```
 /// use millstream_state::{
-///     ChangelogRecord, CommittedStore, LoggedHeaders, StateEngine, StoreBackend, StoreIndex, StoreKind, StoreSpec,
+///     StateEngine, StoreBackend, StoreKind, StoreSpec,
+///     internal::{ChangelogRecord, CommittedStore, LoggedHeaders, StoreIndex},
 /// };
 ///
 /// let counts = StoreSpec {
