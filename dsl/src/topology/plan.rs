@@ -12,7 +12,7 @@ impl<'a> TopologyPlan<'a> {
     /// by full name, in hash set order, and including groups of one topic.
     ///
     /// `turned` reverses the insertion order, which matters where names share a hash bucket.
-    pub fn told_copartition_groups(self, application_id: &str, sources: &[&str], turned: bool) -> Vec<Vec<String>> {
+    pub fn sent_copartition_groups(self, application_id: &str, sources: &[&str], turned: bool) -> Vec<Vec<String>> {
         let groups = group::java_copartition_groups(&self.0.inner.java_copartitions, application_id);
         let names = |group: Vec<TopicRef>| group.iter().map(|t| t.full_name(application_id)).collect();
         let mut groups: Vec<Vec<String>> = groups.into_iter().map(names).collect();

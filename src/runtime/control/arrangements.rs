@@ -27,7 +27,7 @@ pub(crate) fn arrangements(
             let sources: Vec<&str> = inputs(s).collect();
             let groups = topology
                 .plan()
-                .told_copartition_groups(application_id, &sources, turned);
+                .sent_copartition_groups(application_id, &sources, turned);
             s.copartition_groups = groups.iter().map(|names| group(s, names)).collect();
         }
         Arc::new(arranged)

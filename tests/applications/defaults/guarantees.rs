@@ -43,7 +43,7 @@ async fn every_builder_ignores_an_aborted_payment() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn at_least_once_reads_an_aborted_payment_only_if_it_is_told_to() {
+async fn at_least_once_reads_an_aborted_payment_only_if_configured_to() {
     let topology = || copy(StreamsBuilder::like_kafka_streams());
     assert_eq!(copied_payments(topology(), at_least_once).await, Ok(vec![5]));
     let uncommitted = |app| at_least_once(app).read_committed(false);
