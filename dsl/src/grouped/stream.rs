@@ -489,9 +489,7 @@ impl<K: 'static, V: 'static> KGroupedStream<K, V> {
         };
         let view = StoredView::new(&plan);
         let (null_check, send_old) = (self.null_check(), view.send_old.clone());
-        self.builder()
-            .borrow_mut()
-            .check_not_always_null(&name, null_check.as_ref());
+        self.check_nulls(&name, null_check.as_ref(), without_values.is_some());
         let mut variant: Option<Box<dyn Fn() -> Declared>> = None;
         if let Some(WithoutValues::Plain(make)) = without_values.filter(|_| self.counts_every_value()) {
             let (plan, send_old) = (plan.clone(), send_old.clone());
@@ -527,9 +525,9 @@ impl<K: 'static, V: 'static> KGroupedStream<K, V> {
             )
         };
         let null_check = self.null_check();
-        self.builder()
-            .borrow_mut()
-            .check_not_always_null(&name, null_check.as_ref().filter(|_| drops_nulls));
+        if drops_nulls {
+            self.check_nulls(&name, null_check.as_ref(), without_values.is_some());
+        }
         let mut variant = None;
         let without_values = without_values.filter(|_| self.counts_every_value());
         // The stream of late records needs their values.
@@ -633,6 +631,15 @@ impl<K: 'static, V: 'static> KGroupedStream<K, V> {
     }
     pub(super) fn value_serde(&self) -> Option<SharedSerde<V>> {
         self.grouped.value.clone().or_else(|| self.stream.value_serde.clone())
+    }
+    /// Checks the values of an aggregation that drops nulls. Any function but a count sees a `None` that is not dropped.
+    #[track_caller]
+    fn check_nulls(&self, name: &Arc<str>, null_check: Option<&SharedSerde<V>>, is_count: bool) {
+        let mut builder = self.builder().borrow_mut();
+        builder.check_not_always_null(name, null_check);
+        if is_count && null_check.is_none() {
+            builder.counts_without_serde::<V>(name);
+        }
     }
     fn counts_every_value(&self) -> bool {
         self.null_check().is_none_or(|serde| has_no_null(&*serde))

@@ -191,6 +191,7 @@ impl StreamsBuilder {
     /// Start-up cannot see a new encoding while the stores are empty. If two versions then run together, the results of
     /// a key are split.
     #[doc(alias = "new")]
+    #[track_caller]
     pub fn like_kafka_streams() -> Self {
         Self::like_kafka_streams_with_config(TopologyConfig::default())
     }
@@ -208,9 +209,11 @@ impl StreamsBuilder {
     /// assert!(builder.build()?.subtopologies()[0].stores[0].changelog.is_none());
     /// # Ok::<(), BuildError>(())
     /// ```
+    #[track_caller]
     pub fn like_kafka_streams_with_config(config: TopologyConfig) -> Self {
         let inner = BuilderRef::default();
         inner.borrow_mut().config = config;
+        inner.borrow_mut().created_at = crate::topology::CallSite::caller();
         Self { inner }
     }
 
@@ -253,7 +256,7 @@ impl StreamsBuilder {
         inner.stream_sources.push(crate::topology::StreamSource {
             node,
             name: declared_name,
-            extractor_site: consumed.extractor_site,
+            extractor: consumed.extractor_id,
             topics: consumed.topics,
             reset: consumed.reset,
             max_ahead: consumed.max_ahead,

@@ -1,4 +1,5 @@
 //! Builders for the options of sources, sinks and operators.
+use crate::topology::ExtractorId;
 use std::sync::Arc;
 
 use crate::{
@@ -78,8 +79,8 @@ pub struct Consumed<K, V> {
     pub(crate) key: Option<SharedSerde<K>>,
     pub(crate) value: Option<SharedSerde<V>>,
     pub(crate) extractor: TimestampExtractor<K, V>,
-    /// Where the extractor was set. Functions cannot be compared, so this identifies it.
-    pub(super) extractor_site: crate::topology::CallSite,
+    /// `None` if no extractor was set.
+    pub(super) extractor_id: Option<ExtractorId>,
     pub(crate) tombstone_time: Option<super::timestamps::Custom<K, ()>>,
     /// Whether a panic of the extractor goes to a handler. See `extractor_panics.rs` for the default.
     pub(crate) routes_extractor_panics: Option<bool>,
@@ -107,7 +108,7 @@ impl<K: 'static, V: 'static> Consumed<K, V> {
             key: None,
             value: None,
             extractor: TimestampExtractor::default(),
-            extractor_site: Default::default(),
+            extractor_id: None,
             tombstone_time: None,
             routes_extractor_panics: None,
             max_ahead: None,
@@ -192,9 +193,8 @@ impl<K: 'static, V: 'static> Consumed<K, V> {
     /// ```
     #[doc(alias = "withTimestampExtractor")]
     #[must_use]
-    #[track_caller]
     pub fn timestamps(mut self, extractor: TimestampExtractor<K, V>) -> Self {
-        (self.extractor, self.extractor_site) = (extractor, crate::topology::CallSite::caller());
+        (self.extractor_id, self.extractor) = (Some(extractor.id()), extractor);
         self
     }
     /// Takes event time from the value, in milliseconds since the epoch. A negative result drops the record, or in an
@@ -215,10 +215,12 @@ impl<K: 'static, V: 'static> Consumed<K, V> {
     /// assert!(builder.build().is_ok());
     /// ```
     #[must_use]
-    #[track_caller]
     pub fn event_time(mut self, time_ms: impl Fn(&V) -> i64 + Send + Sync + 'static) -> Self {
         self.routes_extractor_panics = Some(true);
-        self.timestamps(TimestampExtractor::<K, V>::custom(move |record| time_ms(record.value)))
+        let stateless = (size_of_val(&time_ms) == 0).then(|| ExtractorId::Function(std::any::Any::type_id(&time_ms)));
+        self = self.timestamps(TimestampExtractor::<K, V>::custom(move |record| time_ms(record.value)));
+        self.extractor_id = stateless.or(self.extractor_id);
+        self
     }
     /// Sets where to start if there is no committed offset. Default: the configured policy, or else earliest.
     ///

@@ -1,6 +1,8 @@
 //! Timestamp extractors, which determine the event time of a record.
 use std::sync::Arc;
 
+use crate::topology::ExtractorId;
+
 /// The input of a custom timestamp extractor.
 pub struct ExtractInput<'a, K, V> {
     /// The key.
@@ -35,6 +37,16 @@ pub enum TimestampExtractor<K, V> {
 }
 millstream_record::opaque_debug!(TimestampExtractor<K, V>);
 impl<K, V> TimestampExtractor<K, V> {
+    pub(super) fn id(&self) -> ExtractorId {
+        match self {
+            Self::Record => ExtractorId::Record,
+            Self::LogAndSkip => ExtractorId::LogAndSkip,
+            Self::PartitionTime => ExtractorId::PartitionTime,
+            Self::WallClock => ExtractorId::WallClock,
+            Self::Custom(function) => ExtractorId::Closure(Arc::as_ptr(function).addr()),
+        }
+    }
+
     /// Extracts event time with a custom function. A negative result drops the record, or in an exact topology
     /// passes it to the handler.
     ///

@@ -9,12 +9,13 @@ use super::{
     search::{self, Candidate},
     shared_outputs::{self, SharedOutput},
 };
-use crate::ordered::IntoOrdered;
+use crate::{ordered::IntoOrdered, topology::ExtractorId};
 
 pub(super) fn build(builder: &mut Builder) -> Result<Topology, BuildError> {
     let mut writer = TopologyWriter {
         config: builder.config.clone(),
         event_time: builder.event_time,
+        created_at: builder.created_at,
         hazards: builder.hazards.clone(),
         accepted: builder.accepted.clone(),
         sites: [("event_time".into(), builder.event_time_site)].into(),
@@ -65,7 +66,11 @@ fn merge_sources(builder: &mut Builder) {
             "another stream of its topics has a different max_ahead"
         } else if first.sort_bound != source.sort_bound {
             "another stream of its topics has a different sort_within or written_by"
-        } else if builder.own_times.contains_key(&source.name) && first.extractor_site != source.extractor_site {
+        } else if builder.event_time.exact
+            && source
+                .extractor
+                .is_some_and(|own| own != first.extractor.unwrap_or(ExtractorId::Record))
+        {
             "a topic has one event time: set event_time or an extractor only on the first stream of its topics; that one \
              applies to all"
         } else if source.handles_errors {

@@ -6,7 +6,7 @@ use std::{panic::Location, path::Path, sync::Arc};
 use super::{Violation, ViolationKind};
 
 /// A source location outside this crate, if one is known.
-#[derive(Clone, Copy, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Default)]
 pub(crate) struct CallSite(Option<&'static Location<'static>>);
 
 impl CallSite {
@@ -35,5 +35,12 @@ impl CallSite {
             Some(location) => format!("{text} (at {location})"),
             None => text,
         }
+    }
+}
+
+impl super::TopologyPlan<'_> {
+    /// Appends the line that has created the topology's builder.
+    pub fn with_builder_location(self, text: String) -> String {
+        self.0.inner.created_at.append_location(text)
     }
 }

@@ -56,6 +56,7 @@ pub(super) fn topology(mut writer: TopologyWriter, checked: Checked) -> Topology
             description,
             fingerprint,
             event_time: writer.event_time,
+            created_at: writer.created_at,
             wrapper: writer.wrapper,
         }),
     }

@@ -16,11 +16,25 @@ use super::{
 /// Shared by the builder and all handles.
 pub(crate) type BuilderRef = Rc<RefCell<Builder>>;
 
+/// Identifies a timestamp extractor. Equal IDs give equal times.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum ExtractorId {
+    Record,
+    LogAndSkip,
+    PartitionTime,
+    WallClock,
+    /// The type of a function that captures nothing.
+    Function(std::any::TypeId),
+    /// The address of any other.
+    Closure(usize),
+}
+
 /// A source node created by `stream`.
 pub(crate) struct StreamSource {
     pub(crate) node: GraphId,
     pub(crate) name: Arc<str>,
-    pub(crate) extractor_site: CallSite,
+    /// `None` if the stream has set none.
+    pub(crate) extractor: Option<ExtractorId>,
     pub(crate) topics: SourceTopics,
     pub(crate) reset: Option<OffsetReset>,
     pub(crate) max_ahead: Option<std::time::Duration>,
@@ -64,6 +78,7 @@ pub(crate) struct Builder {
     pub(crate) event_time_site: CallSite,
     pub(crate) accepted: Vec<super::Risk>,
     pub(crate) event_time: super::EventTime,
+    pub(crate) created_at: CallSite,
     pub(crate) history: super::HistoryPlan,
     pub(crate) sort_bounds: super::SortBounds,
     pub(crate) written_by: super::WrittenBy,
@@ -196,6 +211,9 @@ impl Builder {
     /// so a violation that was recorded in a closure is reported at the source line of its operator.
     pub(crate) fn all_violations(&self, sites: &HashMap<Arc<str>, CallSite>) -> Vec<Violation> {
         let mut all = Vec::from_iter(self.violations.iter().cloned().chain(self.serdes.resolve_deferred()));
+        if self.event_time.exact {
+            all.extend(self.serdes.unclear_options());
+        }
         let applying = self
             .possible_violations
             .iter()
@@ -225,6 +243,11 @@ impl Builder {
             self.violation(&"default_serde".into(), late_serde(std::any::type_name::<T>()));
         }
         self.serdes.choose(serde);
+    }
+    /// Notes that a count has no serde for its values, and so recognizes no null.
+    #[track_caller]
+    pub(crate) fn counts_without_serde<T: 'static>(&mut self, name: &Arc<str>) {
+        self.serdes.add_count_without_serde::<T>(name);
     }
     /// Registers the type's `DefaultSerde`, for use where no serde is given or inherited.
     pub(crate) fn register_default_serde<T: DefaultSerde>(&mut self) {

@@ -78,7 +78,7 @@ pub use event_time::EventTime;
 pub(crate) use graph_node::{GraphId, GraphNode, MergeRepartition, RepartitionRole, Step};
 pub(crate) use hazard::{Hazard, is_always_null};
 pub(crate) use history::HistoryPlan;
-pub(crate) use internal::{Builder, BuilderRef, JoinTopic, StreamSource};
+pub(crate) use internal::{Builder, BuilderRef, ExtractorId, JoinTopic, StreamSource};
 pub(crate) use journal::JournalSources;
 pub use node::{SinkTarget, SourceTopics};
 pub(crate) use operator::{Declared, Operator, TopicKind};
@@ -137,6 +137,8 @@ pub(crate) struct TopologyData {
     pub(crate) description: String,
     pub(crate) fingerprint: u64,
     pub(crate) event_time: EventTime,
+    /// The call that has created the builder.
+    pub(crate) created_at: CallSite,
     pub(crate) analysis: Analysis,
     /// The sources of the repartition topics that feed only counts.
     pub(crate) counted_sources: Vec<usize>,

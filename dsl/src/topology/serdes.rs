@@ -9,8 +9,10 @@ use std::{
 
 use super::{CallSite, Violation, ViolationKind};
 use crate::serde::{
-    CheckedSerde, Checks, DefaultSerde, OptionSerde, SharedSerde, find_default_serde, find_scalar_serde,
+    Assurance, CheckedSerde, Checks, DefaultSerde, OptionSerde, SharedSerde, find_default_serde, find_scalar_serde,
 };
+
+const OPTION: &str = "core::option::Option<";
 
 /// A `SharedSerde<T>`. Lookups do not know `T`, so that an application does not compile them for each of its types.
 type AnySerde = Rc<dyn Any>;
@@ -24,9 +26,40 @@ pub(super) struct Serdes {
     type_defaults: HashMap<TypeId, AnySerde>,
     /// The serde for `Option<T>` of each chosen type `T`.
     nullable: HashMap<TypeId, AnySerde>,
+    chosen_types: Vec<ChosenType>,
+    /// The counts of an `Option` that had no serde.
+    blind_counts: Vec<(TypeId, Violation, CallSite)>,
     deferred_serdes: Vec<MissingSerde>,
     /// For each type that an operator has asked for, whether one has got a serde. A placeholder does not count.
     lookups: RefCell<HashMap<TypeId, bool>>,
+}
+
+/// A type `T` whose serde the program has chosen.
+struct ChosenType {
+    option: TypeId,
+    type_name: &'static str,
+    site: CallSite,
+    format: Format,
+    /// Returns the format of a `SharedSerde<Option<T>>`.
+    format_of_option: fn(&dyn Any) -> Format,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Format {
+    Json,
+    /// The one binary format that the library has for a type.
+    Primitive,
+    Unknown,
+}
+
+impl Format {
+    fn of<T>(serde: &SharedSerde<T>) -> Self {
+        match serde.is_json() {
+            true => Self::Json,
+            false if serde.assurance() >= Assurance::Float => Self::Primitive,
+            false => Self::Unknown,
+        }
+    }
 }
 
 struct MissingSerde {
@@ -38,7 +71,15 @@ struct MissingSerde {
 }
 
 impl Serdes {
+    #[track_caller]
     pub(super) fn choose<T: 'static>(&mut self, serde: SharedSerde<T>) {
+        self.chosen_types.push(ChosenType {
+            option: TypeId::of::<Option<T>>(),
+            type_name: type_name::<T>(),
+            site: CallSite::caller(),
+            format: Format::of(&serde),
+            format_of_option: |serde| serde.downcast_ref().map_or(Format::Unknown, Format::of::<Option<T>>),
+        });
         let nullable: SharedSerde<Option<T>> = Arc::new(OptionSerde::new(serde.clone()));
         self.nullable.insert(TypeId::of::<Option<T>>(), Rc::new(nullable));
         self.chosen_serdes.insert(TypeId::of::<T>(), Rc::new(serde));
@@ -113,6 +154,38 @@ impl Serdes {
         });
     }
 
+    #[track_caller]
+    pub(super) fn add_count_without_serde<T: 'static>(&mut self, name: &Arc<str>) {
+        if type_name::<T>().starts_with(OPTION) {
+            let violation = violation(name.clone(), blind_count(type_name::<T>()));
+            self.blind_counts
+                .push((TypeId::of::<T>(), violation, CallSite::caller()));
+        }
+    }
+
+    /// Returns a violation for each `Option` whose format or whose nulls are probably not what the program expects. Neither
+    /// can be corrected silently, because that would change the data of an existing application.
+    pub(super) fn unclear_options(&self) -> impl Iterator<Item = (Violation, CallSite)> {
+        let is_open = |option: &TypeId| !self.chosen_serdes.contains_key(option);
+        let is_used = |option: &TypeId| {
+            self.lookups.borrow().get(option) == Some(&true)
+                || self.deferred_serdes.iter().any(|deferred| deferred.type_id == *option)
+        };
+        let mixed = self.chosen_types.iter().filter(move |chosen| {
+            let own = self.find(chosen.option).map(|serde| (chosen.format_of_option)(&*serde));
+            let differs = own.is_some_and(|own| own == Format::Unknown || own != chosen.format);
+            differs && is_open(&chosen.option) && is_used(&chosen.option)
+        });
+        let mixed = mixed.map(|chosen| {
+            (
+                violation("default_serde".into(), mixed_formats(chosen.type_name)),
+                chosen.site,
+            )
+        });
+        let blind = self.blind_counts.iter().filter(move |(option, ..)| is_open(option));
+        mixed.chain(blind.map(|(_, violation, site)| (violation.clone(), *site)))
+    }
+
     /// Resolves the placeholders from `get_or_defer`. Returns a violation for each type that still has no serde.
     pub(super) fn resolve_deferred(&self) -> impl Iterator<Item = (Violation, CallSite)> {
         let missing = self.deferred_serdes.iter().filter(|deferred| {
@@ -120,22 +193,41 @@ impl Serdes {
             !found.is_some_and(|serde| deferred.placeholder.resolve(&*serde))
         });
         missing.map(|deferred| {
-            let violation = Violation {
-                kind: ViolationKind::Topology,
-                name: deferred.name.clone(),
-                message: no_serde(deferred.type_name),
-            };
-            (violation, deferred.site)
+            (
+                violation(deferred.name.clone(), no_serde(deferred.type_name)),
+                deferred.site,
+            )
         })
     }
+}
+
+fn violation(name: Arc<str>, message: String) -> Violation {
+    let kind = ViolationKind::Topology;
+    Violation { kind, name, message }
+}
+
+fn mixed_formats(type_name: &str) -> String {
+    let name = without_modules(type_name);
+    format!(
+        "it does not apply to `Option<{name}>`, which an operator would read or write in the type's own format; before the first \
+         source, pass the same serde to `builder.default_serde::<Option<{name}>>(OptionSerde::new(..))`, or keep the type's \
+         format with `builder.default_serde(Option::<{name}>::default_serde())`"
+    )
+}
+
+fn blind_count(type_name: &str) -> String {
+    let name = without_modules(type_name);
+    format!(
+        "`{name}` has no serde, so `None` would be counted although a count leaves out nulls; before the first source, call \
+         `builder.default_serde::<{name}>(OptionSerde::new(json()))` to leave it out, or `builder.default_serde::<{name}>(json())` \
+         to count it; for a type without `Serialize`, count after `map_values(|value| value.as_ref().map(|_| 1_i64))`"
+    )
 }
 
 /// Describes a missing serde, with code that fixes it.
 pub(crate) fn no_serde(type_name: &str) -> String {
     // For `Option<T>`, suggest a serde for `T`. A JSON serde for the `Option` would write `null`, not a tombstone.
-    let inner = type_name
-        .strip_prefix("core::option::Option<")
-        .and_then(|rest| rest.strip_suffix('>'));
+    let inner = type_name.strip_prefix(OPTION).and_then(|rest| rest.strip_suffix('>'));
     let path = inner.unwrap_or(type_name);
     let name = without_modules(path);
     let choose = format!("call `builder.default_serde::<{name}>(json())` first");

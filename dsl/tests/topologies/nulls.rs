@@ -177,3 +177,43 @@ fn a_default_serde_must_precede_the_use_of_another() {
     });
     repeated.unwrap();
 }
+
+#[test]
+fn an_option_does_not_silently_get_another_format_than_its_value() {
+    let copy = |choose: fn(&StreamsBuilder)| {
+        build(|b| {
+            b.default_serde::<i64>(json());
+            choose(b);
+            b.stream::<String, Option<i64>>("in").to("out");
+        })
+    };
+    assert_rejected(copy(|_| {}), "does not apply to `Option<i64>`");
+    let same = copy(|b| b.default_serde::<Option<i64>>(OptionSerde::new(json())));
+    let driver = TopologyTestDriver::new(&same.unwrap()).unwrap();
+    driver.pipe("in", text("a"), text("7")).unwrap();
+    assert_eq!(driver.read::<String, String>("out").unwrap(), [(text("a"), text("7"))]);
+    let kept = copy(|b| b.default_serde(Option::<i64>::default_serde()));
+    let driver = TopologyTestDriver::new(&kept.unwrap()).unwrap();
+    driver.pipe("in", text("a"), 7_i64).unwrap();
+    assert_eq!(driver.read::<String, i64>("out").unwrap(), [(text("a"), 7)]);
+}
+
+#[test]
+fn a_count_of_an_option_without_a_serde_says_what_to_do_with_none() {
+    let count = |choose: fn(&StreamsBuilder)| {
+        build(|b| {
+            choose(b);
+            let lists = b.stream::<String, i64>("in").map_values(|n| (*n > 0).then(|| vec![*n]));
+            lists.group_by_key().count().to_stream().to("out");
+        })
+    };
+    assert_rejected(count(|_| {}), "`None` would be counted");
+    assert_rejected(
+        count(|b| b.default_serde::<Vec<i64>>(json())),
+        "`None` would be counted",
+    );
+    let all = count(|b| b.default_serde::<Option<Vec<i64>>>(json()));
+    let driver = TopologyTestDriver::new(&all.unwrap()).unwrap();
+    driver.pipe("in", text("a"), 0_i64).unwrap();
+    assert_eq!(driver.read::<String, i64>("out").unwrap(), [(text("a"), 1)]);
+}

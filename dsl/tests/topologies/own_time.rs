@@ -88,7 +88,12 @@ fn rows(builder: &StreamsBuilder) -> KTable<String, i64> {
     builder.table("rows")
 }
 
-const NEED_ORDER: [Use; 7] = [
+const NEED_ORDER: [Use; 8] = [
+    |b, input| {
+        let near = JoinWindows::of(minutes(1)).grace(seconds(0));
+        let matches = input.join_stream(&b.stream::<String, i64>("other"), |n, _| *n, near);
+        _ = matches.join(&rows(b), |n, _| *n);
+    },
     |b, input| _ = input.join(&rows(b), |n, _| *n),
     |b, input| _ = b.stream::<String, i64>("other").join(&input.to_table(), |n, _| *n),
     |_, input| roll(&input, Rolling::named("recent")),
@@ -169,8 +174,17 @@ fn the_time_of_a_second_stream_of_a_topic_is_not_ignored() {
         "{error}"
     );
     build(|b| copy(b, [timed("in"), "in".into()])).unwrap();
-    let later = Consumed::<String, i64>::topic("in").event_time(|time| time + 1);
-    let error = build(|b| copy(b, [timed("in"), later])).unwrap_err();
-    assert!(error.contains("a topic has one event time"), "{error}");
+    let source = || Consumed::<String, i64>::topic("in");
+    let shifted = |by: i64| source().event_time(move |time| time + by);
+    let by_kafka = || source().timestamps(TimestampExtractor::Record);
+    for sources in [
+        [timed("in"), source().event_time(|time| time + 1)],
+        [timed("in"), by_kafka()],
+        [shifted(1), shifted(2)],
+    ] {
+        let error = build(|b| copy(b, sources)).unwrap_err();
+        assert!(error.contains("a topic has one event time"), "{error}");
+    }
+    build(|b| copy(b, [source(), by_kafka()])).unwrap();
     build(|b| copy(b, [timed("in"), timed("in")])).unwrap();
 }

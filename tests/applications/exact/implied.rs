@@ -219,12 +219,11 @@ async fn start_up_rejects_what_it_would_warn_about() {
 #[tokio::test(flavor = "multi_thread")]
 async fn state_survives_the_way_to_exact_and_back() {
     let env = TestEnv::new(&["in", "copies", "out"], 2);
-    for (round, create) in (1..).zip([
-        StreamsBuilder::like_kafka_streams,
-        StreamsBuilder::exact,
-        StreamsBuilder::like_kafka_streams,
+    for (round, builder) in (1..).zip([
+        StreamsBuilder::like_kafka_streams(),
+        StreamsBuilder::exact(),
+        StreamsBuilder::like_kafka_streams(),
     ]) {
-        let builder = create();
         // The processor and the sink get repartition topics, before a store with a generated name.
         let counts = count(&builder.stream::<String, i64>("in").select_key(|key, _| key.clone()));
         counts.select_key(|key, _| key.to_uppercase()).to("copies");
@@ -236,7 +235,12 @@ async fn state_survives_the_way_to_exact_and_back() {
                 .run_as(default_app(&env), builder.build().unwrap())
                 .await
                 .unwrap_err();
-            for part in ["was exact", "StreamsBuilder::exact()", "TopologyChanges::Always"] {
+            for part in [
+                "was exact",
+                "implied.rs",
+                "StreamsBuilder::exact()",
+                "TopologyChanges::Always",
+            ] {
                 assert_error(&error, ErrorKind::TopologyChanged, part);
             }
             assert_eq!(env.values("out", "all").last(), Some(&8));

@@ -102,7 +102,7 @@ struct Tagged {
 }
 
 #[test]
-fn an_unreadable_row_does_not_take_the_next_update_with_it() {
+fn an_unreadable_row_is_an_error_and_does_not_take_the_next_update_with_it() {
     let topology = exact(|builder| {
         builder.default_serde::<Tagged>(json());
         let [rows, others] = tables(builder);
@@ -113,6 +113,16 @@ fn an_unreadable_row_does_not_take_the_next_update_with_it() {
         let results = rows.left_join_on(&others, |row| reference(&row.n), |row, _| row.n);
         results.to_stream().filter(|_, _| true).to("out");
     });
-    let output = on_driver(&topology, &[event("in", "a", 0, 0), event("in", "a", 1, 1)]);
-    assert_eq!(output[&Some("a".to_owned())], [Some(0), Some(1)]);
+    let pipe = |driver: &TopologyTestDriver, n: i64| driver.pipe_at("in", "a".to_owned(), n, n);
+    let error = pipe(&TopologyTestDriver::new(&topology).unwrap(), 0).unwrap_err();
+    assert!(error.to_string().contains("tags"), "{error}");
+    let skipping = TopologyTestDriver::builder(&topology).handlers(Handlers::default().processing(LogAndContinue));
+    let driver = skipping.build().unwrap();
+    for n in [0, 1] {
+        pipe(&driver, n).unwrap();
+    }
+    assert_eq!(
+        driver.read::<String, Option<i64>>("out").unwrap(),
+        [("a".to_owned(), Some(1))]
+    );
 }

@@ -3,7 +3,7 @@
 //! A task does not wait for the responses to its updates, so on a backlog its table is far ahead of them. Each update
 //! therefore saves the row that it replaces, under its key and its number in a [`Sequence`], until it has returned.
 //! The delayed row of a key is its first saved one, or else that of the table.
-use std::{cell::Cell, rc::Rc, sync::Arc};
+use std::{rc::Rc, sync::Arc};
 
 use millstream_state::internal::Row;
 
@@ -58,7 +58,6 @@ impl<K: 'static, V: 'static> DelayPlan<K, V> {
             },
             table: (self.table.factory)(scope)?,
             plan: self.clone(),
-            has_warned: Cell::default(),
         }))
     }
 }
@@ -134,7 +133,6 @@ pub(super) struct DelayedTable<K, V> {
     pub(super) plan: Arc<DelayPlan<K, V>>,
     pub(super) rows: SavedRows,
     table: Rc<dyn ValueGetter<K, V>>,
-    has_warned: Cell<bool>,
 }
 
 impl<K, V> DelayedTable<K, V> {
@@ -153,18 +151,10 @@ impl<K, V> DelayedTable<K, V> {
         Ok(bytes)
     }
 
-    /// A computed row need not be readable, and the update that replaces it must not fail because of that. It is saved as
-    /// absent, so a response that is still due for it is dropped as superseded.
-    fn encode_replaced(&self, cx: &TaskContext, row: Option<&V>) -> Vec<u8> {
-        self.encode(row, 0).unwrap_or_else(|error| {
-            if !self.has_warned.replace(true) {
-                tracing::warn!(
-                    task = cx.task_id(),
-                    "a foreign-key join can skip the result of a replaced row: {error}"
-                );
-            }
-            0_i64.to_be_bytes().to_vec()
-        })
+    /// An unreadable row was an error when it arrived, so the join has no result for it. It is saved as absent, because the
+    /// update that corrects it must not fail too.
+    fn encode_replaced(&self, row: Option<&V>) -> Vec<u8> {
+        (self.encode(row, 0)).unwrap_or_else(|_| 0_i64.to_be_bytes().to_vec())
     }
 
     fn decode(&self, bytes: &[u8]) -> std::result::Result<RowOf<V>, SerdeError> {
@@ -178,10 +168,14 @@ impl<K, V> DelayedTable<K, V> {
     pub(super) fn defer(&self, cx: &TaskContext, change: &Change<'_, K, V>) -> Result<u64> {
         let (prefix, sequence) = (self.prefix(change.key)?, &self.rows.sequence);
         let copy = self.plan.copies_rows.then(|| self.rows.latest(&prefix)).transpose()?;
-        let old = copy.flatten().unwrap_or_else(|| self.encode_replaced(cx, change.old));
+        let old = copy.flatten().unwrap_or_else(|| self.encode_replaced(change.old));
+        // Only a row that can be saved now can be shown once it is replaced.
+        let new = change
+            .new
+            .map(|row| self.encode(Some(row), change.timestamp))
+            .transpose()?;
         if self.plan.copies_rows {
-            let new = change.new.map(|row| self.encode(Some(row), change.timestamp));
-            sequence.put(cx, &row_key(&prefix, LATEST), new.transpose()?.as_deref())?;
+            sequence.put(cx, &row_key(&prefix, LATEST), new.as_deref())?;
         }
         let number = sequence.pending()?.end;
         sequence.send(|number| sequence.put(cx, &row_key(&prefix, number), Some(&old)).map(|()| true))?;

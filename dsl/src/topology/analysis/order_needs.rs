@@ -54,9 +54,9 @@ pub(crate) fn unstated_bounds(builder: &Builder, writer: &TopologyWriter) -> imp
 /// Returns an operator that tolerates no disorder of the source, and whether only the order within a key matters to any.
 fn first_without_grace(writer: &TopologyWriter, source: usize) -> Option<(usize, bool)> {
     let nodes = &writer.nodes;
-    // A grace period of zero states that the input is in order.
+    // A grace period of zero covers only its own operator, which passes on any disorder within an open window.
     let expects_order = |node: &Node| timing(node).is_some_and(|timing| timing.states_grace && timing.grace_ms == 0);
-    let reached = reached_until(writer, source, |node| restores_order(node) || expects_order(node));
+    let reached = reached_from(writer, source);
     if reads_requests(writer, &reached) {
         return None;
     }
@@ -68,10 +68,10 @@ fn first_without_grace(writer: &TopologyWriter, source: usize) -> Option<(usize,
     certain.map(|n| (n, false)).or(by_key.map(|n| (n, true)))
 }
 
-/// Returns the nodes that the order of a source can affect. It has no effect beyond a node for which `is_last` holds.
-fn reached_until(writer: &TopologyWriter, source: usize, is_last: impl Fn(&Node) -> bool) -> BTreeSet<usize> {
+/// Returns the nodes that the order of a source can affect.
+fn reached_from(writer: &TopologyWriter, source: usize) -> BTreeSet<usize> {
     let nodes = &writer.nodes;
-    reachable(source, |n| match is_last(&nodes[n]) {
+    reachable(source, |n| match restores_order(&nodes[n]) {
         true => Vec::new(),
         false => [children(nodes, n), dependents(nodes, n)].concat(),
     })
@@ -88,7 +88,7 @@ fn needs_order_by_key(writer: &TopologyWriter, index: usize, reached: &BTreeSet<
 }
 
 fn need_of(writer: &TopologyWriter, source: usize) -> Option<OrderNeed> {
-    let (nodes, reached) = (&writer.nodes, reached_until(writer, source, restores_order));
+    let (nodes, reached) = (&writer.nodes, reached_from(writer, source));
     let tolerance = |n: &usize| Some((tolerance_ms(writer, &nodes[*n], &reached)?, *n));
     let certain = reached.iter().filter_map(tolerance).min();
     let checks_keys = certain.is_none_or(|(ms, _)| ms > 0);

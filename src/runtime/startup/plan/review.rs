@@ -107,7 +107,11 @@ impl<'a> Review<'a> {
             }
             Verdict::Rejected { risk, loss, remedy } => match risks::find(self, plan, name, *risk)? {
                 Some(found) => {
-                    let error = changed(format!("{what}: {loss} ({found}). Remedy: {remedy}")).advised(OVERRIDE_ADVICE);
+                    let mut message = format!("{what}: {loss} ({found}). Remedy: {remedy}");
+                    if self.old.exact && !self.new.exact {
+                        message = self.cx.topology.plan().with_builder_location(message);
+                    }
+                    let error = changed(message).advised(OVERRIDE_ADVICE);
                     let is_topic = self.old.repartition_topics.contains(name) || self.new.history.contains_key(name);
                     let is_store = !is_topic && *risk != Risk::LaterResults;
                     plan.rejections

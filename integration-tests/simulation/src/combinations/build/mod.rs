@@ -219,7 +219,7 @@ impl NodeBuilder<'_> {
         let (algebra, topic) = (self.algebra, self.plan.consumed(self.built.len(), self.origin));
         let stream = match self.node.op {
             Op::Source { .. } if self.plan.shifts_names => self.builder.stream(topic).filter(|_, _| true),
-            Op::Source { .. } => self.plan.ingress.stream(self.builder, topic, self.rules),
+            Op::Source { .. } => self.with_stray(self.plan.ingress.stream(self.builder, topic, self.rules)),
             Op::SourceTable { .. } => return Some(BuiltNode::Table(self.builder.table_with(topic, self.store()))),
             Op::Filter { modulus, by } => self.select(modulus, by)?,
             Op::FlatMap => self

@@ -5,6 +5,7 @@ use std::time::Duration;
 use millstream::dsl::operators::Printed;
 use millstream::prelude::*;
 
+use super::super::exact::Stray;
 use super::super::functions::Algebra;
 use super::super::plan::{Rekeying, Selection, Tap};
 use super::{NodeBuilder, Stream};
@@ -84,6 +85,22 @@ impl NodeBuilder<'_> {
                 stream.process_with(move || Scatter(algebra, keys), Processing::new().hold(Duration::ZERO))
             }
         })
+    }
+
+    pub(super) fn with_stray(&self, source: Stream) -> Stream {
+        match self.plan.omissions().stray {
+            None => {}
+            Some(Stray::SecondExtractor) => {
+                let topic = self.plan.consumed(self.built.len(), self.origin);
+                drop(self.builder.stream(topic.timestamps(TimestampExtractor::PartitionTime)));
+            }
+            Some(Stray::CountWithoutSerde) => drop(source.map_values(|n| Some([*n])).group_by_key().count()),
+            Some(Stray::OptionInAnotherFormat) => {
+                self.builder.default_serde::<i32>(json());
+                source.map_values(|_| Some(0_i32)).to("stray");
+            }
+        }
+        source
     }
 
     pub(super) fn tap(&self, tap: Tap) -> Option<Stream> {

@@ -79,6 +79,9 @@ impl NodeBuilder<'_> {
                 wrap_table(table.suppress(Suppressed::until_time_limit(ms(limit), BufferConfig::unbounded())))
             }
             Op::Regroup { groups, deletes_empty } => {
+                if self.plan.omissions().null_group {
+                    drop(table.group_by(move |k, v| (Some(group(k, v, groups)), *v)).count());
+                }
                 let grouped = table.group_by(move |k, v| (group(k, v, groups), *v));
                 let grouped = if deletes_empty {
                     grouped.delete_empty_groups()

@@ -17,7 +17,7 @@ type Edit = fn(&mut Plan, usize) -> Option<()>;
 
 /// `(words of the rejection, name in reports, edit)`. Smaller edits are first.
 #[rustfmt::skip]
-const ADVICE: [(&str, &str, Edit); 17] = [
+const ADVICE: [(&str, &str, Edit); 21] = [
     (rejections::ADDED_TOPIC, "state an added topic", |plan, n| repartition(plan, n, &[0])),
     (rejections::ADDED_TOPIC, "state an added topic", |plan, n| repartition(plan, n, &[1])),
     (rejections::ADDED_TOPIC, "state an added topic", repartition_only_input),
@@ -34,11 +34,16 @@ const ADVICE: [(&str, &str, Edit); 17] = [
     ("`.tombstone_time(", "state the time of tombstones", |plan, _| supply(&mut plan.exact_mut().omissions.tombstone_time)),
     ("multiply it by 1_000", "convert seconds", |plan, _| supply(&mut plan.exact_mut().omissions.unit)),
     ("`.drop_null_keys()`", "drop null keys", |plan, _| supply(&mut plan.exact_mut().omissions.null_filter)),
-    ("before the first source", "move default_serde", |plan, _| supply(plan.exact_mut().omissions.has_late_serde.as_mut()?)),
+    ("`.unwrap_or_default()`", "give every row a group", |plan, _| supply(&mut plan.exact_mut().omissions.null_group)),
+    ("a topic has one event time", "remove a second extractor", remove_stray),
+    ("`None` would be counted", "remove a count without a serde", remove_stray),
+    ("does not apply to `Option<", "remove a second format", remove_stray),
+    ("move this call before the first source", "move default_serde", |plan, _| supply(plan.exact_mut().omissions.has_late_serde.as_mut()?)),
 ];
 
 /// The risks that a plan can have.
-const RISKS: [Risk; 8] = [
+const RISKS: [Risk; 9] = [
+    Risk::NullKeys,
     Risk::OutputOrder,
     Risk::Reordering,
     Risk::Race,
@@ -97,6 +102,10 @@ pub(super) fn repartition_source(plan: &mut Plan, rejection: &str) -> Result<(),
     plan.exact_mut().producers[source].is_repartitioned = true;
     plan.exact_mut().edits.push("repartition the source");
     Ok(())
+}
+
+fn remove_stray(plan: &mut Plan, _: usize) -> Option<()> {
+    plan.exact_mut().omissions.stray.take().map(drop)
 }
 
 fn supply(is_omitted: &mut bool) -> Option<()> {

@@ -18,6 +18,7 @@ use super::draw::has_cycle;
 use super::model::{self, Results};
 use super::plan::{Op, Plan};
 use omissions::Omissions;
+pub(super) use omissions::Stray;
 use producers::Producers;
 
 /// More rejections than this mean that the edits undo each other.

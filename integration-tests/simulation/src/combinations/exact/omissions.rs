@@ -19,7 +19,24 @@ pub(in super::super) struct Omissions {
     pub(in super::super) has_late_serde: Option<bool>,
     /// Whether `deduplicate` gets a computed struct.
     pub(in super::super) has_structs: bool,
+    /// Whether a table is also counted by a group that can be null.
+    pub(in super::super) null_group: bool,
+    /// A branch of each source stream that the user removes after its rejection.
+    pub(in super::super) stray: Option<Stray>,
 }
+
+#[derive(Clone, Copy, Debug)]
+pub(in super::super) enum Stray {
+    SecondExtractor,
+    CountWithoutSerde,
+    OptionInAnotherFormat,
+}
+
+const STRAYS: [Stray; 3] = [
+    Stray::SecondExtractor,
+    Stray::CountWithoutSerde,
+    Stray::OptionInAnotherFormat,
+];
 
 impl Plan {
     /// Has its own random numbers, so that the topology of a seed stays the same.
@@ -34,6 +51,8 @@ impl Plan {
             null_filter: true,
             has_late_serde: one_in(16).then_some(true),
             has_structs: one_in(3),
+            null_group: one_in(3),
+            stray: STRAYS.into_iter().find(|_| one_in(24)),
         };
     }
 
