@@ -141,7 +141,7 @@ async fn bad_record_stops_the_instance_with_its_location_and_loses_no_neighbours
         assert!(ctx.operator.as_deref() == Some("KSTREAM-SOURCE-0000000000"), "{text}");
         assert!(text.contains(bad.message), "{}: {text}", bad.name);
         assert!(
-            text.contains("what to do: correct the topology or the record"),
+            text.contains("what to do: correct the") && text.contains("skip such records"),
             "{text}"
         );
         assert_no_payload(bad.name, &format_error_chain(&error));
@@ -285,4 +285,42 @@ async fn a_join_of_topics_with_different_key_encodings_is_reported() {
             .lines()
             .any(|line| line.contains("a join misses records") && line.contains("spaced"))
     );
+}
+
+#[tokio::test]
+async fn skipped_records_are_logged_once_with_a_count_and_the_first_error() {
+    log::start_capture();
+    let (cluster, dir) = (
+        cluster_with(&["flood", "flood-letters"], 1),
+        tempfile::tempdir().unwrap(),
+    );
+    cluster
+        .write("flood", StringSerde, StringSerde, vec![("a", "bad"); 500])
+        .unwrap();
+    let builder = StreamsBuilder::exact();
+    builder
+        .stream(Consumed::<String, i64>::topic("flood").named("flood"))
+        .for_each(|_, _| {});
+    let app = KafkaStreams::builder("flooded").state_dir(dir.path());
+    run_app(
+        app.handlers(skip_unreadable(Some("flood-letters"))),
+        &cluster,
+        builder.build().unwrap(),
+    )
+    .await;
+    let log = log::captured();
+    let warnings = Vec::from_iter(
+        log.lines()
+            .filter(|line| line.contains("WARN") && line.contains("flood")),
+    );
+    // Closing the instance logs the rest.
+    assert!((1..=2).contains(&warnings.len()), "{warnings:?}");
+    for part in [
+        "count=",
+        "flood-0 offset 0",
+        "value: ",
+        "they are in the dead-letter topic",
+    ] {
+        assert!(warnings[0].contains(part), "{part}: {warnings:?}");
+    }
 }

@@ -173,6 +173,9 @@ pub(crate) enum DeadLetters {
     /// A letter without that header needs --include-unknown. If it has the header `__streams.errors.sink`, the target
     /// of a sink rejected it. Its replay overwrites newer values of its key for every sink and consumer of the topic.
     ///
+    /// A replayed record has its original timestamp. If an operator drops it as late, it becomes a dead letter again, with
+    /// `had-effects` if another operator has used it.
+    ///
     /// A letter that failed after `deduplicate` passes it again, unless an async call or a buffer was in between.
     ///
     /// Progress is stored in offset metadata, which holds about 1,000 separate ranges of skipped letters per partition.

@@ -283,6 +283,18 @@ impl Error {
         self
     }
 
+    /// Adds all ACLs of the application to an authorization error. The one that a request lacks is rarely the only one.
+    #[doc(hidden)]
+    pub fn with_needed_acls(mut self, acls: &str) -> Self {
+        let is_denied = self
+            .advice
+            .is_some_and(|advice| [GRANT, GRANT_OR_NO_TRANSACTIONS].contains(&advice));
+        if is_denied && !acls.is_empty() {
+            self.message = format!("{}. The application needs these ACLs: {acls}", self.message);
+        }
+        self
+    }
+
     /// Marks the error as final, replacing advice that assumes an automatic retry.
     #[doc(hidden)]
     pub fn that_ends(self) -> Self {
@@ -371,6 +383,10 @@ impl std::error::Error for Error {
 
 /// The authorization error codes for a topic, a group and the cluster.
 const AUTHORIZATION_FAILED: [i32; 3] = [29, 30, 31];
+const GRANT: &str = "grant the user of the application the ACLs that it needs (docs/acls.md), then start again";
+const GRANT_OR_NO_TRANSACTIONS: &str = "grant the user of the application the ACLs that it needs (docs/acls.md), then start \
+    again; or, unless the topology is exact, process without transactions: set \
+    processing_guarantee(ProcessingGuarantee::AtLeastOnce)";
 
 impl From<ClusterError> for Error {
     fn from(error: ClusterError) -> Self {
@@ -385,14 +401,10 @@ impl From<ClusterError> for Error {
         };
         let mut converted = Self::new(kind, error.message.clone());
         if AUTHORIZATION_FAILED.contains(&error.code) {
-            converted =
-                converted.advised("grant the user of the application the ACL that the message names, then start again");
+            converted = converted.advised(GRANT);
         }
         if error.code == TRANSACTIONAL_ID_AUTHORIZATION_FAILED {
-            converted = converted.advised(
-                "grant the user of the application the ACL that the message names, then start again; or, unless the topology is \
-                 exact, process without transactions: set processing_guarantee(ProcessingGuarantee::AtLeastOnce)",
-            );
+            converted = converted.advised(GRANT_OR_NO_TRANSACTIONS);
         }
         // The default advice is to use the classic group protocol. That does not help if a different API is missing.
         if kind == ErrorKind::UnsupportedBroker && error.message.contains("no common version") {

@@ -4,12 +4,14 @@ pub use millstream_record::opaque_debug;
 pub use crate::{
     engine::{
         caches::TableCache,
+        call_place::CallPlace,
         collector::{Collector, CollectorError, NoOutput, OutgoingRecord, SinkIndex, SinkTopic},
         context::TaskContext,
-        dead_letter::send as send_dead_letter,
+        dead_letter::{headers as dead_letter_headers, send as send_dead_letter},
         deadlines::Deadlines,
         disorder::DisorderLog,
         environment::TaskEnvironment,
+        error::skipping_advice,
         factory::{AnyPort, NodeFactory, NodeScope, port, table_port},
         graph::{SourceIndex, TaskGraph},
         lanes::lane_steps,

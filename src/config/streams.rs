@@ -155,6 +155,8 @@ pub struct StreamsConfig {
     pub(crate) rebalance_timeout: Duration,
     pub(crate) startup_timeout: Duration,
     pub(crate) missing_topic_timeout: Duration,
+    pub(crate) expiring_outputs: Vec<String>,
+    pub(crate) accepts_unchecked_topics: bool,
     pub(crate) restore_batch_records: usize,
     pub(crate) rewind_stream_time: Option<i64>,
     pub(crate) move_state_from: Option<String>,
@@ -213,6 +215,8 @@ impl StreamsConfig {
             rebalance_timeout: Duration::from_secs(300),
             startup_timeout: Duration::from_secs(25),
             missing_topic_timeout: Duration::from_secs(10),
+            expiring_outputs: Vec::new(),
+            accepts_unchecked_topics: false,
             restore_batch_records: 1000,
             rewind_stream_time: None,
             move_state_from: None,
@@ -447,10 +451,29 @@ impl StreamsConfig {
         self
     }
 
-    /// Sets how long to wait for missing source topics, at start-up or later, before failing with
+    /// Sets how long to wait for missing source topics, at start-up or later, and for dead-letter topics, before failing with
     /// [`MissingSourceTopic`](crate::ErrorKind::MissingSourceTopic). Default: 10 s.
     pub fn missing_topic_timeout(mut self, timeout: Duration) -> Self {
         self.missing_topic_timeout = timeout;
+        self
+    }
+
+    /// Accepts that Kafka may delete results in this output topic as soon as they are written. `"*"` stands for all outputs.
+    /// Each call adds a topic. Default: none.
+    ///
+    /// A result has its event time as its timestamp. The instance stops before it writes one if both that time and its task's
+    /// stream time are older than the topic's `retention.ms`, as in a back-fill. A retention that cannot be read counts as a week.
+    pub fn accept_expired_results(mut self, topic: impl Into<String>) -> Self {
+        self.expiring_outputs.push(topic.into());
+        self
+    }
+
+    /// Lets an application start for the first time although it cannot read the settings of its internal topics, or of those
+    /// that its sources write. A setting that loses records can then go unnoticed. Default: `false`.
+    ///
+    /// Prefer to grant the ACL `DESCRIBE_CONFIGS`. This setting is for a cluster that lacks that request.
+    pub fn accept_unchecked_topics(mut self, yes: bool) -> Self {
+        self.accepts_unchecked_topics = yes;
         self
     }
 

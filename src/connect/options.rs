@@ -23,6 +23,7 @@ pub struct SourceOptions {
     pub(crate) max_disorder: Duration,
     pub(crate) at_least_once: bool,
     pub(crate) dead_letter_topic: Option<String>,
+    pub(crate) drops_oversized_bodies: bool,
     pub(crate) max_lag: Option<u64>,
 }
 millstream_dsl::internal::opaque_debug!(SourceOptions { name });
@@ -40,6 +41,7 @@ impl SourceOptions {
             max_disorder: Duration::from_secs(1),
             at_least_once: false,
             dead_letter_topic: None,
+            drops_oversized_bodies: false,
             max_lag: None,
         }
     }
@@ -133,11 +135,18 @@ impl SourceOptions {
     /// | `__streams.errors.message`, `__streams.errors.source` | The reason and the split |
     /// | `millstream.message.id`, `millstream.message.timestamp` | The message's own ID and time |
     /// | `millstream.message.key` | The message's own key, if an option has replaced it |
-    /// | `millstream.payload.omitted` | The parts that an oversized dead letter omits |
+    /// | `millstream.payload.omitted` | What an oversized letter omits, with [`drop_oversized_bodies`](Self::drop_oversized_bodies) |
     ///
     /// A value that the topology cannot deserialize goes to the topology's handler instead.
     pub fn dead_letter_topic(mut self, topic: impl Into<String>) -> Self {
         self.dead_letter_topic = Some(topic.into());
+        self
+    }
+
+    /// Acknowledges a message that is too large even for the [dead-letter topic](Self::dead_letter_topic). Its letter has no
+    /// value, so **the body is lost**. By default such a message stops the instance, and stays in its system.
+    pub fn drop_oversized_bodies(mut self) -> Self {
+        self.drops_oversized_bodies = true;
         self
     }
 

@@ -391,6 +391,8 @@ impl KafkaStreamsBuilder {
         rebalance_timeout(timeout: Duration);
         startup_timeout(timeout: Duration);
         missing_topic_timeout(timeout: Duration);
+        accept_expired_results(topic: impl Into<String>);
+        accept_unchecked_topics(yes: bool);
         restore_batch_records(records: usize);
         read_committed(yes: bool);
         rewind_stream_time(timestamp_ms: i64);

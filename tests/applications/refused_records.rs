@@ -13,6 +13,7 @@ use millstream::{
     client::ClusterExt,
     cluster::{Isolation, memory::MemoryCluster},
     dsl::prelude::*,
+    internal::memory::hide_settings,
 };
 
 /// The component that rejects the large document.
@@ -100,7 +101,11 @@ async fn rejection_error_names_the_input_record() {
 
 /// Writes the updates of a table of `rows` to a compacted topic, which rejects the row "bad" because it loses its key.
 /// An unrelated task, which has nothing to restore after an abort, commits all the time. Returns the instance's error.
-async fn run_beside_other_commits(guarantee: ProcessingGuarantee, value: fn() -> String) -> Option<Error> {
+async fn run_beside_other_commits(
+    guarantee: ProcessingGuarantee,
+    is_readable: bool,
+    value: fn() -> String,
+) -> Option<Error> {
     let cluster = MemoryCluster::new();
     for topic in ["rows", "ticks", "tocks"] {
         cluster.create_topic(topic, 1, &[]).unwrap();
@@ -108,6 +113,7 @@ async fn run_beside_other_commits(guarantee: ProcessingGuarantee, value: fn() ->
     cluster
         .create_topic("out", 1, &[("cleanup.policy", "compact")])
         .unwrap();
+    hide_settings(&cluster, "out", !is_readable);
     let builder = StreamsBuilder::like_kafka_streams();
     let rows = builder.stream::<String, String>("rows");
     let rows = rows.to_table_with(Materialized::named("rows").in_memory()).to_stream();
@@ -145,21 +151,19 @@ async fn run_beside_other_commits(guarantee: ProcessingGuarantee, value: fn() ->
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_rejection_is_remembered_across_the_commits_of_other_tasks() {
     for guarantee in GUARANTEES {
-        let error = run_beside_other_commits(guarantee, String::new).await;
+        let error = run_beside_other_commits(guarantee, false, String::new).await;
         assert_eq!(error.map(|e| e.to_string()), None, "{guarantee:?}");
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_rejected_record_that_differs_on_each_attempt_stops_the_instance() {
+async fn a_rejected_record_that_differs_on_each_attempt_is_skipped() {
     static ATTEMPTS: AtomicU32 = AtomicU32::new(0);
     let attempt = || ATTEMPTS.fetch_add(1, Ordering::Relaxed).to_string();
-    let error = run_beside_other_commits(ProcessingGuarantee::ExactlyOnce, attempt).await;
-    let error = error.unwrap().to_string();
-    assert!(
-        error.contains("topic out") && error.contains("differs each time"),
-        "{error}"
-    );
+    for is_readable in [true, false] {
+        let error = run_beside_other_commits(ProcessingGuarantee::ExactlyOnce, is_readable, attempt).await;
+        assert_eq!(error.map(|e| e.to_string()), None);
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

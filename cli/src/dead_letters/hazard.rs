@@ -1,12 +1,11 @@
 //! Reasons why replaying a dead letter could be unsafe.
-use millstream::state::Headers;
+use millstream::{
+    internal::dsl::dead_letter_headers::{OMITTED, REPLAY},
+    state::Headers,
+};
 
 use crate::arguments::ReplayOptions;
 
-/// The header in which Millstream records whether the failed record had already changed state or produced output.
-pub(super) const REPLAY_HEADER: &str = "millstream.replay";
-/// Set by the library on a letter that was too large to be written in full.
-const OMITTED_HEADER: &str = "millstream.payload.omitted";
 /// Names the sink whose target rejected the record.
 const SINK_HEADER: &str = "__streams.errors.sink";
 
@@ -25,13 +24,13 @@ pub(super) enum Hazard {
 impl Hazard {
     /// Returns `None` if the letter is safe to replay. `is_empty` means that it has neither key nor value.
     pub(super) fn from_headers(headers: &Headers, is_empty: bool) -> Option<Self> {
-        if headers.last(OMITTED_HEADER).is_some() {
+        if headers.last(OMITTED).is_some() {
             return Some(Self::PayloadOmitted);
         }
         if !is_empty && headers.last(SINK_HEADER).is_some() {
             return Some(Self::RejectedBySink);
         }
-        let header = headers.last(REPLAY_HEADER);
+        let header = headers.last(REPLAY);
         match header.as_ref().and_then(|header| header.value.as_deref()) {
             Some(b"safe") => None,
             Some(b"had-effects") => Some(Self::HadEffects),

@@ -1,9 +1,14 @@
 //! Parses a dead letter and its headers.
 use std::hash::{DefaultHasher, Hash, Hasher};
 
-use millstream::{cluster::TopicPartition, dsl::engine::RawRecord, state::Headers};
+use millstream::{
+    cluster::TopicPartition,
+    dsl::engine::RawRecord,
+    internal::dsl::dead_letter_headers::{KEY, REPLAY, REPLAYED, TIMESTAMP},
+    state::Headers,
+};
 
-use super::hazard::{Hazard, REPLAY_HEADER};
+use super::hazard::Hazard;
 use crate::arguments::Filter;
 
 /// The prefix of the headers that the library adds (KIP-1034).
@@ -14,10 +19,11 @@ pub(super) struct Letter {
     /// The partition in the dead letter topic.
     pub(super) partition: i32,
     pub(super) offset: i64,
+    /// The timestamp of the source record.
     pub(super) timestamp: i64,
     pub(super) key: Option<Vec<u8>>,
     pub(super) value: Option<Vec<u8>>,
-    /// The headers of the source record.
+    /// The headers of the source record, and the mark of a replay.
     pub(super) headers: Headers,
     /// The position of the source record, or `None` if this record is not a dead letter.
     pub(super) source: Option<Source>,
@@ -60,20 +66,25 @@ impl Letter {
         };
         let headers = Headers::new();
         all.for_each(|name, value| {
-            if !name.starts_with(HEADER_PREFIX) && name != REPLAY_HEADER {
+            if !name.starts_with(HEADER_PREFIX) && ![REPLAY, REPLAYED, TIMESTAMP, KEY].contains(&name) {
                 headers.add(name, value);
             }
         });
+        headers.add(REPLAYED, Some(b""));
         let source = source();
+        let key = (all.last(KEY).map(|header| header.value.map(|key| key.to_vec())))
+            .unwrap_or_else(|| record.key.map(<[u8]>::to_vec));
+        // A letter of an earlier release has its record's timestamp itself.
+        let timestamp = || str::from_utf8(&all.last(TIMESTAMP)?.value?).ok()?.parse().ok();
         let hazard = match source {
-            Some(_) => Hazard::from_headers(&all, record.key.is_none() && record.value.is_none()),
+            Some(_) => Hazard::from_headers(&all, key.is_none() && record.value.is_none()),
             None => Some(Hazard::NoSourceRecord),
         };
         Self {
             partition: partition.partition,
             offset: record.offset,
-            timestamp: record.timestamp,
-            key: record.key.map(<[u8]>::to_vec),
+            timestamp: timestamp().unwrap_or(record.timestamp),
+            key,
             value: record.value.map(<[u8]>::to_vec),
             source,
             hazard,

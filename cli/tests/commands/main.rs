@@ -4,6 +4,7 @@
 mod connectors;
 mod dead_letters;
 mod inspect;
+mod late_replay;
 mod read;
 mod replay_safety;
 mod reset;

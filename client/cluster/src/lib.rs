@@ -307,6 +307,11 @@ pub trait Admin: Send {
     fn topic_ids(&mut self, topics: &[String], timeout: Duration) -> Result<Vec<Option<TopicId>>>;
     /// Returns one setting of each topic, or `None` where it is unknown.
     fn topic_setting(&mut self, topics: &[String], name: &str, timeout: Duration) -> Result<Vec<Option<String>>>;
+    /// Returns several settings of one topic. Override it if the cluster can do that in one request.
+    fn topic_settings(&mut self, topic: &str, names: &[&str], timeout: Duration) -> Result<Vec<Option<String>>> {
+        let setting = |name: &&str| Ok(self.topic_setting(&[topic.to_owned()], name, timeout)?.pop().flatten());
+        names.iter().map(setting).collect()
+    }
     /// Returns the partition counts of those topics that exist.
     fn partition_counts(&mut self, topics: &[String], timeout: Duration) -> Result<Vec<(String, i32)>>;
     /// Lets brokers with `auto.create.topics.enable` create missing topics. Returns those that are still missing.

@@ -25,20 +25,11 @@ impl Admin for MemoryAdmin {
     }
 
     fn topic_setting(&mut self, topics: &[String], name: &str, _timeout: Duration) -> Result<Vec<Option<String>>> {
-        self.request(|broker| {
-            // With these defaults of Apache Kafka, an application checks its topics and relies on `LogAppendTime` as there.
-            let default = match name {
-                "cleanup.policy" => Some("delete"),
-                "compression.type" => Some("producer"),
-                "index.interval.bytes" => Some("4096"),
-                _ => None,
-            };
-            let setting = |topic: &String| {
-                let own = broker.topics.get(topic)?.config.raw.get(name);
-                own.map(String::as_str).or(default).map(str::to_owned)
-            };
-            Ok(topics.iter().map(setting).collect())
-        })
+        self.request(|broker| Ok(topics.iter().map(|topic| broker.topics.setting(topic, name)).collect()))
+    }
+
+    fn topic_settings(&mut self, topic: &str, names: &[&str], _timeout: Duration) -> Result<Vec<Option<String>>> {
+        self.request(|broker| Ok(names.iter().map(|name| broker.topics.setting(topic, name)).collect()))
     }
 
     fn partition_counts(&mut self, topics: &[String], _timeout: Duration) -> Result<Vec<(String, i32)>> {

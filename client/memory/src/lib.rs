@@ -48,6 +48,15 @@ pub mod internal {
     #[cfg(feature = "mutants")]
     pub use crate::sequence::NO_DEDUPLICATION;
 
+    /// Makes an existing topic report no settings, as without the ACL `DESCRIBE_CONFIGS`.
+    pub fn hide_settings(cluster: &crate::MemoryCluster, topic: &str, hides: bool) {
+        cluster.with_broker(|broker| {
+            if let Ok(topic) = broker.topics.require_topic(topic) {
+                topic.hides_settings = hides;
+            }
+        });
+    }
+
     pub mod transport {
         pub use crate::transport::*;
     }

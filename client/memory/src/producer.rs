@@ -521,7 +521,7 @@ impl PartitionBuffer {
 
 /// Returns the records of a batch that was rejected for its content. The cluster does not report which one caused it.
 fn refused_records(batch: &Batch, partition: &TopicPartition, error: &ClusterError) -> Vec<RefusedRecord> {
-    if ![MESSAGE_TOO_LARGE, INVALID_RECORD].contains(&error.code) {
+    if ![MESSAGE_TOO_LARGE, INVALID_RECORD, INVALID_TIMESTAMP].contains(&error.code) {
         return Vec::new();
     }
     let refused = |index| {

@@ -5,7 +5,7 @@ use millstream_cluster::{
     OffsetToCommit, Result, TopicPartition,
     internal::{
         GroupIdentity,
-        codes::{INVALID_RECORD, MESSAGE_TOO_LARGE},
+        codes::{INVALID_RECORD, INVALID_TIMESTAMP, MESSAGE_TOO_LARGE},
     },
 };
 
@@ -91,8 +91,13 @@ impl Request for Produce {
             let message = format!("a record is larger than the {limit} bytes of `max.message.bytes`");
             return Err(MESSAGE_TOO_LARGE.error_at(&self.partition, message));
         }
+        let (before_ms, after_ms) = config.timestamp_bounds_ms;
+        let accepted = now_ms.saturating_sub(before_ms)..=now_ms.saturating_add(after_ms);
+        let is_out_of_range = |index| !accepted.contains(&self.batch.record(index, 0).timestamp);
         if config.log_append_time {
             self.batch = Arc::new(self.batch.with_timestamp(now_ms));
+        } else if before_ms.min(after_ms) < i64::MAX && (0..self.batch.len()).any(is_out_of_range) {
+            return Err(INVALID_TIMESTAMP.error_at(&self.partition, "the timestamp of a record is out of range"));
         }
         let base_offset = log
             .append(self.identity, self.transactional, self.batch)

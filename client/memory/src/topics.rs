@@ -62,6 +62,8 @@ pub(crate) struct TopicConfig {
     pub(crate) max_message_bytes: i64,
     /// Whether the cluster's time replaces the timestamps of producers.
     pub(crate) log_append_time: bool,
+    /// How far a timestamp may be before and after the cluster's time.
+    pub(crate) timestamp_bounds_ms: (i64, i64),
 }
 
 impl TopicConfig {
@@ -97,6 +99,10 @@ impl TopicConfig {
             min_compaction_lag_ms: parse_number(&raw, "min.compaction.lag.ms", 0)?,
             max_message_bytes: parse_number(&raw, "max.message.bytes", i64::MAX)?,
             log_append_time,
+            timestamp_bounds_ms: (
+                parse_number(&raw, "message.timestamp.before.max.ms", i64::MAX)?,
+                parse_number(&raw, "message.timestamp.after.max.ms", i64::MAX)?,
+            ),
             raw,
         })
     }
@@ -114,6 +120,8 @@ pub(crate) struct Topic {
     pub(crate) id: u64,
     pub(crate) config: TopicConfig,
     pub(crate) partitions: Vec<PartitionLog>,
+    /// Whether clients lack the ACL to read the settings.
+    pub(crate) hides_settings: bool,
 }
 
 /// All topics by name, in name order.
@@ -141,6 +149,23 @@ impl Topics {
 
     pub(crate) fn id(&self, name: &str) -> Option<TopicId> {
         TopicId::new(self.get(name)?.id.into())
+    }
+
+    pub(crate) fn setting(&self, topic: &str, name: &str) -> Option<String> {
+        // With these defaults of Apache Kafka, an application checks its topics and relies on `LogAppendTime` as there.
+        let default = match name {
+            "cleanup.policy" => Some("delete"),
+            "compression.type" => Some("producer"),
+            "index.interval.bytes" => Some("4096"),
+            _ => None,
+        };
+        let own = self
+            .get(topic)
+            .filter(|topic| !topic.hides_settings)?
+            .config
+            .raw
+            .get(name);
+        own.map(String::as_str).or(default).map(str::to_owned)
     }
 
     pub(crate) fn names(&self) -> Vec<String> {
@@ -183,13 +208,20 @@ impl Topics {
         if count < 1 {
             return Err(INVALID_PARTITIONS.error(format!("Topic {name} needs at least one partition.")));
         }
-        let config = TopicConfig::parse(&info.configs)?;
+        // Tests and demos write small timestamps, which Kafka's default retention would delete at once.
+        let unlimited = [("retention.ms".to_owned(), "-1".to_owned())];
+        let config = TopicConfig::parse(if info.configs.is_empty() {
+            &unlimited
+        } else {
+            &info.configs
+        })?;
         match self.by_name.entry(name.into()) {
             MapEntry::Occupied(_) => Err(TOPIC_ALREADY_EXISTS.error(format!("Topic '{name}' already exists."))),
             MapEntry::Vacant(vacant) => {
                 self.last_id += 1;
                 vacant.insert(Topic {
                     id: self.last_id,
+                    hides_settings: false,
                     config,
                     partitions: (0..count).map(|_| PartitionLog::default()).collect(),
                 });

@@ -6,6 +6,7 @@ use crate::{
     cluster::TopicPartition,
     dsl::{
         engine::{ProcessError, ProcessErrorKind},
+        internal::skipping_advice,
         store::StoreFailure,
     },
     error::{Error, ErrorKind},
@@ -15,7 +16,7 @@ use crate::{
 const UNREADABLE_ROW: &str = "make the store's serde read the rows that earlier versions wrote (for a new field: \
     #[serde(default)]), or reset the application; no handler skips the input record, because the fault is in the state";
 const REJECTED_UPDATE: &str = "keep the row smaller, raise max.message.bytes of the changelog topic and max.request.size \
-    of the producer, or install a production handler that skips the update";
+    of the producer, or skip such updates with the setting production_handler=continue";
 pub(super) const INVALID_TIMESTAMP: &str = "correct the topology or the record, or check the clock; to skip such records, \
     use Consumed::max_ahead with a deserialization handler that continues (future timestamps) or \
     TimestampExtractor::LogAndSkip (negative ones)";
@@ -65,6 +66,8 @@ pub(super) fn process_error(error: ProcessError) -> Error {
     let mut operator_error = Error::new(kind, error.message.clone()).operator(error.node.clone());
     if error.kind == ProcessErrorKind::InvalidTimestamp {
         operator_error = operator_error.advised(INVALID_TIMESTAMP);
+    } else if let Some(advice) = skipping_advice(&error) {
+        operator_error = operator_error.advised(advice);
     }
     with_store(operator_error.caused_by(error))
 }

@@ -37,7 +37,7 @@ pub use input::{
 };
 pub use operators::task_name;
 pub use output::{
-    ChangelogWriter, KnownCounts, LimitLookup, Output, ProducerFactory, SizeLimits, Sticky, TaskCollector,
+    ChangelogWriter, KnownCounts, KnownRules, Output, ProducerFactory, RulesLookup, Sticky, TaskCollector,
     partition_of, retention_tombstone_key,
 };
 pub use running::{Blocked, waits};

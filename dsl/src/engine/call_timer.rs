@@ -10,7 +10,7 @@ use std::{
     time::Duration,
 };
 
-use super::TaskContext;
+use super::{TaskContext, call_place::address_of};
 
 #[derive(Default)]
 pub(super) struct CallTimer {
@@ -49,19 +49,27 @@ pub(super) struct TimedCall<'a> {
     cx: &'a TaskContext,
     node: &'a Arc<str>,
     start_ms: u64,
+    outer_operator: usize,
 }
 
 impl<'a> TimedCall<'a> {
     #[inline]
     pub(super) fn start(cx: &'a TaskContext, node: &'a Arc<str>) -> Self {
         let start_ms = cx.timer.now_ms();
-        Self { cx, node, start_ms }
+        let outer_operator = cx.place.replace_operator(address_of(node));
+        Self {
+            cx,
+            node,
+            start_ms,
+            outer_operator,
+        }
     }
 }
 
 impl Drop for TimedCall<'_> {
     #[inline]
     fn drop(&mut self) {
+        self.cx.place.replace_operator(self.outer_operator);
         if self.cx.timer.now_ms() != self.start_ms {
             self.cx.timer.record_call(self.cx, self.node, self.start_ms);
         }

@@ -35,6 +35,8 @@ pub struct OutgoingRecord<'a> {
     pub value: Option<&'a [u8]>,
     /// Milliseconds since the epoch.
     pub timestamp: i64,
+    /// The stream time of the task, which tells a back-fill from a late record.
+    pub stream_time: i64,
     /// Headers.
     pub headers: &'a Headers,
 }
@@ -94,7 +96,19 @@ pub struct CollectorError(pub Box<dyn std::error::Error + Send + Sync>);
 #[error("{0}")]
 struct RecordRejection(BoxError);
 
+/// The topic that a record has chosen is missing or forbidden.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+struct UnwritableTopic(BoxError);
+
 impl CollectorError {
+    /// Creates the error for a missing or forbidden topic that the record has chosen. Other topics can still be written.
+    pub fn unwritable(error: impl Into<BoxError>) -> Self {
+        Self(Box::new(UnwritableTopic(error.into())))
+    }
+    pub(crate) fn is_unwritable(&self) -> bool {
+        self.0.is::<UnwritableTopic>()
+    }
     /// Creates an error that affects only this record, such as one that is too large. The production handler decides
     /// whether to skip it. Any other error means that nothing can be written, and stops the task.
     pub fn refused(error: impl Into<BoxError>) -> Self {

@@ -12,9 +12,6 @@ use millstream_state::{Headers, internal::SourceRecord};
 
 use super::{Collector, OutgoingRecord, ProcessError, ProcessErrorKind, ProcessResult, SinkTopic, dead_letter};
 
-/// The header that tells `millstream dead-letters replay` whether a replay is safe.
-const REPLAY_HEADER: &str = "millstream.replay";
-
 pub(super) struct DeadLetter {
     pub(super) topic: Arc<str>,
     pub(super) node: Arc<str>,
@@ -27,7 +24,7 @@ pub(super) struct DeadLetter {
 
 impl DeadLetter {
     fn send_as(self, verdict: &str, collector: &dyn Collector) -> ProcessResult {
-        self.headers.add(REPLAY_HEADER, Some(verdict.as_bytes()));
+        self.headers.add(dead_letter::headers::REPLAY, Some(verdict.as_bytes()));
         self.send(collector)
     }
 
@@ -40,6 +37,7 @@ impl DeadLetter {
             key: source.key.as_deref(),
             value: source.value.as_deref(),
             timestamp: self.timestamp,
+            stream_time: self.timestamp,
             headers: &self.headers,
         };
         dead_letter::send(collector, letter)

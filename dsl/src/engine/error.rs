@@ -23,6 +23,8 @@ pub struct ProcessError {
     pub source: Option<BoxError>,
     pub(crate) handler_state: HandlerState,
     pub(crate) input: Option<Input>,
+    /// The kind of handler that could have skipped the record, if one was asked.
+    pub(crate) skipping_handler: Option<super::DropReason>,
 }
 
 /// The source record that was being processed when an error occurred.
@@ -90,6 +92,7 @@ impl ProcessError {
             source: None,
             handler_state: HandlerState::Unhandled,
             input: None,
+            skipping_handler: None,
         })
     }
     /// Creates an error with a cause.
@@ -147,4 +150,23 @@ pub fn with_causes(error: &(dyn Error + 'static)) -> String {
         cause = error.source();
     }
     text
+}
+
+/// Returns how to skip the record of an error, if a handler has refused to.
+pub fn skipping_advice(error: &ProcessError) -> Option<&'static str> {
+    macro_rules! advice {
+        ($fix:literal, $handler:literal) => {
+            concat!(
+                $fix,
+                "; or skip such records with the setting ",
+                $handler,
+                "_handler=continue, and keep them with dead_letter_topic"
+            )
+        };
+    }
+    Some(match error.skipping_handler? {
+        super::DropReason::Processing => advice!("correct the topology or the record", "processing"),
+        super::DropReason::Production => advice!("check the topic, its limits and the ACLs", "production"),
+        _ => advice!("correct the serde or the record", "deserialization"),
+    })
 }

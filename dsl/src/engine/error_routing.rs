@@ -5,7 +5,7 @@ use millstream_state::{Headers, StateError, internal::RecordContext};
 
 use super::{
     Change, DropReason, ErrorContext, ErrorHandler, ErrorsByTopic, Handlers, LogAndContinue, ProcessError,
-    ProcessErrorKind, ProcessResult, RawRecord, Response, SourceErrors, TaskContext,
+    ProcessErrorKind, ProcessResult, RawRecord, Response, SourceErrors, TaskContext, dead_letter,
     effects::DeadLetter,
     error::{HandlerState, with_causes},
 };
@@ -173,6 +173,19 @@ impl TaskContext {
             .for_topic(&self.topic()?, self.requests.is_request(node, headers))
     }
 
+    /// Returns the topic for the dead letter of the current record.
+    pub(crate) fn dead_letter_topic(&self, node: &str, headers: &Headers) -> Option<&Arc<str>> {
+        let own = self.source_errors(node, headers);
+        let topic_of_source = own.and_then(|own| own.dead_letter_topic.as_ref());
+        topic_of_source.or(self.errors.handlers.dead_letter_topic.as_ref())
+    }
+
+    /// Whether a source record is a replayed dead letter, which could become one again.
+    #[inline]
+    pub(super) fn is_replayed(&self, headers: &Headers) -> bool {
+        self.effects.enabled.get() && headers.last(dead_letter::headers::REPLAYED).is_some()
+    }
+
     /// Calls the source's own handler, or else that of the application.
     fn response(&self, reason: DropReason, context: &ErrorContext<'_>, error: &ProcessError) -> Response {
         let (own, handlers) = (self.source_errors(context.node, context.headers), self.handlers());
@@ -196,7 +209,7 @@ impl TaskContext {
     fn call_handler(
         &self,
         reason: DropReason,
-        error: Box<ProcessError>,
+        mut error: Box<ProcessError>,
         timestamp: i64,
         headers: &Headers,
     ) -> ProcessResult {
@@ -213,9 +226,10 @@ impl TaskContext {
             self.send_dead_letter(context, &error).map(|()| response)
         })?;
         if response == Response::Fail {
+            error.skipping_handler = Some(reason);
             return Err(error);
         }
-        self.drop_record(&error.node, reason);
+        self.skip_record(&error, reason, self.dead_letter_topic(&error.node, headers).is_some());
         self.requests.note_failure(&error);
         self.following.has_failed.set(true);
         Ok(())
@@ -246,9 +260,7 @@ impl TaskContext {
 
     /// Sends a dead letter with the provenance headers of KIP-1034, which existing tools understand.
     fn send_dead_letter(&self, context: &ErrorContext<'_>, error: &ProcessError) -> ProcessResult {
-        let own = self.source_errors(context.node, context.headers);
-        let topic_of_source = own.and_then(|own| own.dead_letter_topic.as_ref());
-        let Some(topic) = topic_of_source.or(self.errors.handlers.dead_letter_topic.as_ref()) else {
+        let Some(topic) = self.dead_letter_topic(context.node, context.headers) else {
             return Ok(());
         };
         let headers = context.headers.clone();
@@ -260,12 +272,17 @@ impl TaskContext {
         add_header("__streams.errors.partition", &context.partition.to_string());
         add_header("__streams.errors.offset", &context.offset.to_string());
         self.mark_if_journaled(&headers);
+        // The test driver writes a letter as Kafka Streams does.
+        let now_ms = self.effects.enabled.get().then(|| self.real_time_ms());
+        if now_ms.is_some() {
+            add_header(dead_letter::headers::TIMESTAMP, &context.timestamp.to_string());
+        }
         let letter = DeadLetter {
             topic: topic.clone(),
             node: error.node.clone(),
             source: self.record.source_for_errors(),
             is_source_record: context.topic.is_some() && self.record.has_source(),
-            timestamp: context.timestamp,
+            timestamp: now_ms.unwrap_or(context.timestamp),
             headers,
         };
         self.effects.submit(self.collector(), letter)

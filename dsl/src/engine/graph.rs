@@ -90,7 +90,8 @@ impl TaskGraph {
     ) -> Result<i64, Box<ProcessError>> {
         let entry = self.entry(source)?;
         let record = entry.with_topic(record);
-        entry.extract_timestamp(&self.context, &record, partition_time)
+        let extract = || entry.extract_timestamp(&self.context, &record, partition_time);
+        self.context.place.at_record(source, record.offset, extract)
     }
     /// Announces upcoming records to a source's operators, so that stores can prefetch rows. Returns `false` if no
     /// operator uses this hint.
@@ -113,7 +114,8 @@ impl TaskGraph {
         let entry = self.entry(source)?;
         self.flush_on_source_change(source)?;
         let matched_topic = record.topic.map(Rc::from);
-        self.enter(entry, matched_topic, &entry.with_topic(&record), timestamp)
+        let enter = || self.enter(entry, matched_topic, &entry.with_topic(&record), timestamp);
+        self.context.place.at_record(source, record.offset, enter)
     }
     /// Combines [`extract_timestamp`](Self::extract_timestamp) and [`process`](Self::process), and returns the
     /// timestamp.
@@ -128,9 +130,11 @@ impl TaskGraph {
         self.flush_on_source_change(source)?;
         let matched_topic = record.topic.map(Rc::from);
         record.topic = record.topic.or(Some(&entry.topic));
-        let timestamp = entry.extract_timestamp(&self.context, record, partition_time)?;
-        self.enter(entry, matched_topic, record, timestamp)?;
-        Ok(timestamp)
+        self.context.place.at_record(source, record.offset, || {
+            let timestamp = entry.extract_timestamp(&self.context, record, partition_time)?;
+            self.enter(entry, matched_topic, record, timestamp)?;
+            Ok(timestamp)
+        })
     }
     #[inline]
     fn enter(
@@ -146,7 +150,10 @@ impl TaskGraph {
         // a source, the caller queues it until the current record is done.
         let headers = self.headers.borrow();
         record.headers.read_into(&headers);
-        let process = || entry.port.process(&self.context, record, timestamp, &headers);
+        let process = || match self.context.is_replayed(&headers) {
+            true => self.process_replayed(entry, record, timestamp, &headers),
+            false => entry.port.process(&self.context, record, timestamp, &headers),
+        };
         let disorder = entry.disorder.as_ref();
         let behind_ms = disorder.and_then(|disorder| disorder.observe(&self.context, topic, timestamp));
         self.context.effects.track(self.context.collector(), process)?;
@@ -155,6 +162,27 @@ impl TaskGraph {
             disorder.count(&self.context, record, timestamp, behind_ms);
         }
         Ok(())
+    }
+    /// Processes a replayed dead letter. Its window may have closed since, and then it must not vanish.
+    #[cold]
+    fn process_replayed(
+        &self,
+        entry: &SourceEntry,
+        record: &RawRecord<'_>,
+        timestamp: i64,
+        headers: &Headers,
+    ) -> ProcessResult {
+        let (cx, original) = (&self.context, headers.clone());
+        let late = || cx.dropped().of(super::DropReason::Late);
+        let before = late();
+        entry.port.process(cx, record, timestamp, headers)?;
+        if late() == before {
+            return Ok(());
+        }
+        let message = "the replayed record was dropped as late; before another replay, raise the grace period, the retention or \
+                       the TTL that it has missed";
+        let error = ProcessError::new(ProcessErrorKind::InvalidTimestamp, &(&*entry.topic).into(), message);
+        cx.write_dead_letter(&error, record.timestamp, &original)
     }
     /// Sets the partition of subsequent records. Global stores need this, because one graph reads several partitions.
     pub fn set_partition(&self, partition: i32) {

@@ -188,7 +188,8 @@ macro_rules! log_handlers {
         }
         impl $t for LogAndContinue {
             fn $method(&self, context: &ErrorContext<'_>, error: &ProcessError) -> Response {
-                tracing::warn!(task = context.task_id, topic = context.topic, partition = context.partition, offset = context.offset, %error, "record dropped");
+                // The task warns once a minute, with a count.
+                tracing::debug!(task = context.task_id, topic = context.topic, partition = context.partition, offset = context.offset, %error, "record dropped");
                 Response::Continue
             }
         }
@@ -222,7 +223,11 @@ pub struct Handlers {
     pub processing_of_global_tables: bool,
     /// Handles production errors.
     pub production: Arc<dyn ProductionHandler>,
-    /// Receives failed records with their source bytes and `__streams.errors.*` headers, whatever the handler decides.
+    /// Receives the records that a handler skips, with their source bytes and `__streams.errors.*` headers. It must exist at
+    /// start-up. A record that stops the instance is read again after the restart, and its letter is aborted with its
+    /// transaction; only at-least-once and the test driver keep that letter.
+    ///
+    /// A letter has the current time, and the record's timestamp in the header `millstream.message.timestamp`.
     /// An oversized dead letter omits the parts listed in its `millstream.payload.omitted` header.
     pub dead_letter_topic: Option<Arc<str>>,
     /// Keep a copy of each source record's bytes, so that `ErrorContext` shows them to the processing handler.

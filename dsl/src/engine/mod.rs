@@ -2,6 +2,8 @@
 mod acknowledged;
 pub(crate) mod backfill;
 pub(crate) mod caches;
+#[allow(missing_docs, reason = "public only in `internal`")]
+pub(crate) mod call_place;
 mod call_timer;
 #[allow(missing_docs, reason = "public only in `internal`")]
 pub(crate) mod calls;
@@ -16,7 +18,7 @@ mod dropped;
 mod effects;
 mod encoded;
 pub(crate) mod environment;
-mod error;
+pub(crate) mod error;
 mod error_routing;
 pub(crate) mod exact;
 pub(crate) mod factory;

@@ -6,7 +6,7 @@ use std::{
     sync::Arc,
 };
 
-use super::{DropReason, TaskContext, repeats};
+use super::{DropReason, ProcessError, TaskContext, repeats};
 
 /// A task repeats a warning at most this often.
 const WARNING_INTERVAL_MS: i64 = 60_000;
@@ -56,7 +56,9 @@ impl Throttle {
 struct DropWarning {
     operator: Arc<str>,
     reason: DropReason,
-    last: InputPosition,
+    /// The first record since the last warning, and its error if a handler has skipped it.
+    first: Option<(InputPosition, Option<String>)>,
+    advice: &'static str,
     throttle: Throttle,
 }
 
@@ -107,7 +109,7 @@ fn drop_advice(reason: DropReason) -> Option<&'static str> {
         DropReason::Null => "filter or replace null keys and values before this operator",
         DropReason::InvalidTimestamp => "correct the producer's timestamps or the timestamp extractor",
         DropReason::Deserialization | DropReason::Processing | DropReason::Production => {
-            "the error handler skipped them; they are kept only if a dead-letter topic is set"
+            "the error handler skipped them; set a dead-letter topic to keep them"
         }
         DropReason::Superseded | DropReason::NoPartition | DropReason::Other => return None,
     })
@@ -121,13 +123,30 @@ impl TaskContext {
     /// Counts a record that `operator` dropped, and warns about it.
     #[cold]
     pub(crate) fn drop_record(&self, operator: &Arc<str>, reason: DropReason) {
+        self.warn_of_drop((operator, reason), drop_advice(reason), None);
+    }
+
+    /// Like [`drop_record`](Self::drop_record), for a record that a handler has skipped.
+    #[cold]
+    pub(super) fn skip_record(&self, error: &ProcessError, reason: DropReason, has_letter: bool) {
+        let kept = has_letter.then_some("the error handler skipped them, and they are in the dead-letter topic");
+        self.warn_of_drop((&error.node, reason), kept.or(drop_advice(reason)), Some(error));
+    }
+
+    fn warn_of_drop(
+        &self,
+        (operator, reason): (&Arc<str>, DropReason),
+        advice: Option<&'static str>,
+        error: Option<&ProcessError>,
+    ) {
         self.count_dropped_as(reason);
-        if drop_advice(reason).is_none() || self.restore_time_limit.get().is_some() {
+        let Some(advice) = advice.filter(|_| self.restore_time_limit.get().is_none()) else {
             return;
-        }
+        };
+        let first = || (self.position(), error.map(ToString::to_string));
         let mut drops = self.warnings.drops.borrow_mut();
         if let Some(known) = drops.iter_mut().find(|d| d.reason == reason && d.operator == *operator) {
-            known.last = self.position();
+            known.first.get_or_insert_with(first);
             known.throttle.count += 1;
             return;
         }
@@ -138,7 +157,8 @@ impl TaskContext {
         drops.push(DropWarning {
             operator: operator.clone(),
             reason,
-            last: self.position(),
+            first: Some(first()),
+            advice,
             throttle,
         });
         drop(drops);
@@ -180,17 +200,19 @@ impl TaskContext {
             let Some(count) = drops.throttle.take(now) else {
                 continue;
             };
+            let Some((position, error)) = drops.first.take() else {
+                continue;
+            };
+            let error = error.map(|error| format!(": {error}")).unwrap_or_default();
             let jump = self.last_time_jump().filter(|_| drops.reason == DropReason::Late);
             let jump = jump.map(|jump| format!("; {jump}")).unwrap_or_default();
             let (operator, reason) = (&drops.operator, drops.reason.name());
-            let remedy = drop_advice(drops.reason).unwrap_or_default();
             repeats::warn_times(
                 count,
-                &format!("an operator dropped records ({operator}, {reason}): {remedy}"),
+                &format!("an operator dropped records ({operator}, {reason}): {}", drops.advice),
                 format!(
-                    "task {}, {} at stream time {}{jump}",
+                    "task {}, {position} at stream time {}{jump}{error}",
                     self.task_id(),
-                    drops.last,
                     self.stream_time()
                 ),
             );

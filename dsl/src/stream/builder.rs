@@ -242,7 +242,6 @@ impl StreamsBuilder {
         let (topics, reset) = (consumed.topics.clone(), consumed.reset);
         let repartition = consumed.input_repartition(&name, key.clone(), value.clone());
         consumed.declare_own_time(&name, &mut inner);
-        let declared_name = name.clone();
         let (source_name, stored_key) = (name.clone(), key.clone());
         let name = repartition.as_ref().map_or(name, |topic| topic.source.clone());
         let write = move |_: &Arc<str>, _: &[Arc<str>], writer: &mut TopologyWriter| {
@@ -255,7 +254,6 @@ impl StreamsBuilder {
         let types = std::any::type_name::<(K, V)>();
         inner.stream_sources.push(crate::topology::StreamSource {
             node,
-            name: declared_name,
             extractor: consumed.extractor_id,
             topics: consumed.topics,
             reset: consumed.reset,

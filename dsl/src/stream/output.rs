@@ -15,6 +15,7 @@ use crate::{
         ProcessResult, RawRecord, SinkIndex, SinkTopic, TaskContext,
     },
     serde::{SerdeContext, SerdeError},
+    topology::name_problem,
 };
 
 /// The key and value of a record, with the serdes and functions of its sink.
@@ -101,6 +102,9 @@ impl Output {
             false => None,
         };
         self.private_headers.iter().for_each(|name| headers.remove(name));
+        if let Some(problem) = dynamic_topic.as_deref().and_then(name_problem) {
+            return self.invalid_topic(cx, &problem, timestamp, headers);
+        }
         let topic = dynamic_topic.as_deref().unwrap_or(&self.topic);
         let input_key = self
             .by_input_key
@@ -132,6 +136,7 @@ impl Output {
             key,
             value,
             timestamp,
+            stream_time: cx.stream_time(),
             headers,
         };
         match self.has_partitioner || self.names_destination {
@@ -164,6 +169,7 @@ impl Output {
             key: raw.key,
             value: raw.value,
             timestamp: raw.timestamp,
+            stream_time: cx.stream_time(),
             headers,
         };
         self.send_to(cx, name, &record, destination.partitions.as_deref())
@@ -173,10 +179,6 @@ impl Output {
     #[inline]
     fn target<'a>(&'a self, dynamic_topic: Option<&'a str>) -> Result<(SinkTopic<'a>, &'a str), Box<ProcessError>> {
         match (dynamic_topic, self.index) {
-            (Some(""), _) => {
-                let message = "the topic that was chosen for the record has no name";
-                Err(ProcessError::new(ProcessErrorKind::InvalidArgument, &self.name, message).in_sink())
-            }
             (Some(topic), _) => Ok((SinkTopic::Dynamic(topic), topic)),
             (None, Some(index)) => Ok((SinkTopic::Static(index), &self.given_topic)),
             (None, None) => Err(ProcessError::new(
@@ -200,6 +202,15 @@ impl Output {
             cx.exact_rules.check_dynamic_topic(&self.name, topic)?;
         }
         Ok(topic)
+    }
+
+    /// The name is left out of the error, because it may be any part of the record.
+    #[cold]
+    fn invalid_topic(&self, cx: &TaskContext, problem: &str, timestamp: i64, headers: &Headers) -> ProcessResult {
+        let message = format!("the topic that was chosen for the record cannot exist: {problem}");
+        let mut error = ProcessError::new(ProcessErrorKind::Production, &self.name, message);
+        error.handler_state = HandlerState::Handled;
+        cx.production_failed(error, timestamp, headers)
     }
 
     /// Returns the bytes that the key had in the source record, unless an operator has changed it.
@@ -318,12 +329,17 @@ impl Output {
         timestamp: i64,
         headers: &Headers,
     ) -> ProcessResult {
+        // Such a topic can still be created, so its records are skipped only if they are kept for that.
+        let is_unwritable = error.is_unwritable();
         let (error, is_rejection) = error.into_parts();
         let mut error = ProcessError::caused(ProcessErrorKind::Production, &self.name, error);
         error.message = format!("record for topic {topic}: {}", error.message);
         error.handler_state = HandlerState::Handled;
-        if is_rejection {
+        if is_rejection || (is_unwritable && cx.dead_letter_topic(&self.name, headers).is_some()) {
             return cx.production_failed(error, timestamp, headers);
+        }
+        if is_unwritable {
+            error.message += "; a production handler can skip such a record only if a dead-letter topic is set";
         }
         Err(error)
     }

@@ -4,9 +4,10 @@
 use std::{panic::Location, path::Path, sync::Arc};
 
 use super::{Violation, ViolationKind};
+use crate::engine::call_place::{CallPlace, address_of};
 
 /// A source location outside this crate, if one is known.
-#[derive(Clone, Copy, Default)]
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct CallSite(Option<&'static Location<'static>>);
 
 impl CallSite {
@@ -42,5 +43,17 @@ impl super::TopologyPlan<'_> {
     /// Appends the line that has created the topology's builder.
     pub fn with_builder_location(self, text: String) -> String {
         self.0.inner.created_at.append_location(text)
+    }
+
+    /// Says in which operator and at which record a task calls a function of the topology, if it does so now.
+    pub fn describe_call(self, place: &CallPlace) -> Option<String> {
+        let data = &self.0.inner;
+        place.describe(|address| {
+            let is_called = |name: &Arc<str>| address_of(name) == address;
+            let by_store = || data.nodes.iter().find(|node| node.stores.iter().any(is_called));
+            let node = data.nodes.iter().find(|node| is_called(&node.name)).or_else(by_store)?;
+            let site = data.sites.get(&node.name).copied().unwrap_or_default();
+            Some(site.append_location(node.name.to_string()))
+        })
     }
 }

@@ -57,6 +57,7 @@ pub(super) fn topology(mut writer: TopologyWriter, checked: Checked) -> Topology
             fingerprint,
             event_time: writer.event_time,
             created_at: writer.created_at,
+            sites: writer.sites,
             wrapper: writer.wrapper,
         }),
     }

@@ -32,7 +32,6 @@ pub(crate) enum ExtractorId {
 /// A source node created by `stream`.
 pub(crate) struct StreamSource {
     pub(crate) node: GraphId,
-    pub(crate) name: Arc<str>,
     /// `None` if the stream has set none.
     pub(crate) extractor: Option<ExtractorId>,
     pub(crate) topics: SourceTopics,

@@ -80,6 +80,7 @@ pub(crate) use hazard::{Hazard, is_always_null};
 pub(crate) use history::HistoryPlan;
 pub(crate) use internal::{Builder, BuilderRef, ExtractorId, JoinTopic, StreamSource};
 pub(crate) use journal::JournalSources;
+pub(crate) use naming::name_problem;
 pub use node::{SinkTarget, SourceTopics};
 pub(crate) use operator::{Declared, Operator, TopicKind};
 pub use origin::StoreOrigin;
@@ -139,6 +140,8 @@ pub(crate) struct TopologyData {
     pub(crate) event_time: EventTime,
     /// The call that has created the builder.
     pub(crate) created_at: CallSite,
+    /// The call that has added each node.
+    pub(crate) sites: HashMap<Arc<str>, CallSite>,
     pub(crate) analysis: Analysis,
     /// The sources of the repartition topics that feed only counts.
     pub(crate) counted_sources: Vec<usize>,

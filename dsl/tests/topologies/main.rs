@@ -2,6 +2,7 @@
 
 mod asynchronous;
 mod build_errors;
+mod call_place;
 mod custom_windows;
 mod deduplicate;
 mod default_serdes;

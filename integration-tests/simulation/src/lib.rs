@@ -17,6 +17,7 @@ mod observed;
 pub mod operators;
 pub mod random;
 mod scenarios;
+pub mod topic_rules;
 mod versions;
 mod watch;
 

@@ -56,6 +56,10 @@ pub fn altering_one_topic_config_keeps_the_others(cluster: &dyn Cluster, names: 
             Ok((found == [Some(value.to_owned()), None]).then_some(()))
         })?;
     }
+    eventually("both settings", || {
+        let found = admin.topic_settings(&topic, &settings.map(|(name, _)| name), LIMIT)?;
+        Ok((found == settings.map(|(_, value)| Some(value.to_owned()))).then_some(()))
+    })?;
     Ok(())
 }
 

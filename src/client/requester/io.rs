@@ -12,10 +12,10 @@ use super::{
 use crate::{
     client::{POLL_INTERVAL, TIMEOUT, unknown_topic_error, writer::open_topic},
     cluster::{
-        Cluster, ErrorClass, Headers, Isolation, Result as Polled, StartOffset, TopicPartition,
+        Admin, Cluster, ErrorClass, Headers, Isolation, Result as Polled, StartOffset, TopicPartition,
         internal::{
             Consumer, ConsumerConfig, Fetched, Producer, ProducerConfig, ProducerRecord, RecordPrint, Sent, Step,
-            TopicHandle,
+            TopicHandle, TopicRules,
         },
     },
     dsl::internal::request_headers::{CORRELATION_ID, ERROR, NO_RESULT},
@@ -36,6 +36,10 @@ const MAX_FETCH_RECORDS: usize = 500;
 
 struct RequestProducer {
     producer: Box<dyn Producer>,
+    admin: Box<dyn Admin>,
+    name: String,
+    /// The rules of the request topic, and the time of the step that has read them.
+    rules: (TopicRules, i64),
     topic: TopicHandle,
     /// The partition count of the request topic, as the producer knows it.
     partitions: i32,
@@ -52,7 +56,11 @@ impl RequestProducer {
         let mut producer = cluster.producer(&config, pending.waker.clone())?;
         let (topic, partitions) = open_topic(producer.as_mut(), name)?;
         pending.request_partitions.raise(partitions);
+        let mut admin = cluster.admin(&config.client_id)?;
         Ok(Self {
+            rules: (read_rules(admin.as_mut(), name), 0),
+            admin,
+            name: name.to_owned(),
             producer,
             topic,
             partitions,
@@ -145,15 +153,34 @@ impl RequestProducer {
     fn send(&mut self, partition: i32, request: &Message, correlation_id: &[u8], now_ms: i64) -> Polled<Sent> {
         let headers = request.headers();
         headers.add(CORRELATION_ID, Some(correlation_id));
-        self.producer.send(&ProducerRecord {
+        let record = ProducerRecord {
             topic: self.topic,
             partition,
             key: request.key.as_deref(),
             value: request.value.as_deref(),
             timestamp: Some(now_ms),
             headers: Some(&headers),
-        })
+        };
+        // A broker's rejection would also fail the requests in flight.
+        let mut check =
+            |(rules, _): (TopicRules, i64)| rules.check(&self.name, &record, now_ms, self.producer.as_mut());
+        if let Err(error) = check(self.rules) {
+            if self.rules.1 == now_ms {
+                return Err(error);
+            }
+            self.rules = (read_rules(self.admin.as_mut(), &self.name), now_ms);
+            check(self.rules)?;
+        }
+        self.producer.send(&record)
     }
+}
+
+/// If the rules cannot be read, the broker decides.
+fn read_rules(admin: &mut dyn Admin, topic: &str) -> TopicRules {
+    TopicRules::read(admin, topic, BACKOFF)
+        .ok()
+        .flatten()
+        .unwrap_or_default()
 }
 
 struct ReplyConsumer {

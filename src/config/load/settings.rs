@@ -161,6 +161,10 @@ settings! { |c, v|
         startup_timeout [] = "`25s`", DURATION => c.startup_timeout = v.duration()?;
         /// Wait for a missing source topic.
         missing_topic_timeout [] = "`10s`", DURATION => c.missing_topic_timeout = v.duration()?;
+        /// Output topics, or `*`, that may get [results older than their retention](errors.md#results-older-than-the-retention).
+        accept_expired_results [] = "none", "topic,topic" => c.expiring_outputs = v.list();
+        /// Allows a first start without [`DESCRIBE_CONFIGS`](acls.md#without-describe_configs) on the application's own topics.
+        accept_unchecked_topics [] = "`false`", YES_OR_NO => c.accepts_unchecked_topics = v.yes_or_no()?;
         /// How long new partitions and matching topics can go unnoticed.
         metadata_max_age ["metadata.max.age.ms"] = "`30s`", DURATION => c.metadata_max_age = v.duration()?;
         /// This instance's `host:port` for [remote queries](queries.md#remote-queries).

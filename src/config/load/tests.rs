@@ -35,7 +35,7 @@ pub(super) fn describe(c: &StreamsConfig) -> String {
     format!(
         "{c:?} {:?} {:?} {:?} {:?} {:?} {:?} {:?} {:?} {:?} {handlers:?}",
         c.startup_timeout,
-        c.missing_topic_timeout,
+        (c.missing_topic_timeout, &c.expiring_outputs, c.accepts_unchecked_topics),
         (
             c.restore_batch_records,
             c.rewind_stream_time,
@@ -139,7 +139,7 @@ fn java_properties_file_matches_the_builder_in_every_encoding() {
     }
 }
 
-const NATIVE_SETTINGS: [(&str, &str); 35] = [
+const NATIVE_SETTINGS: [(&str, &str); 37] = [
     ("bootstrap_servers", "a:1,b:2"),
     ("client_id", "me"),
     ("processing_guarantee", "exactly-once"),
@@ -157,6 +157,8 @@ const NATIVE_SETTINGS: [(&str, &str); 35] = [
     ("rebalance_timeout", "90s"),
     ("startup_timeout", "7s"),
     ("missing_topic_timeout", "8s"),
+    ("accept_expired_results", "alerts, scores"),
+    ("accept_unchecked_topics", "true"),
     ("restore_batch_records", "500"),
     ("poll_interval", "50ms"),
     ("repartition_purge_interval", "10s"),
@@ -183,6 +185,9 @@ fn native_config() -> StreamsConfig {
         .state_memory_bytes(7 << 20)
         .startup_timeout(Duration::from_secs(7))
         .missing_topic_timeout(Duration::from_secs(8))
+        .accept_expired_results("alerts")
+        .accept_expired_results("scores")
+        .accept_unchecked_topics(true)
         .topology_changes(TopologyChanges::Never)
         .join_kafka_streams(true)
         .client(Client::Native)

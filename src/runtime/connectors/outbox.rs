@@ -2,15 +2,18 @@
 //!
 //! A broker rejects a record asynchronously, sometimes with its whole batch, and the producer then fails. The outbox
 //! marks the rejected records and sends everything again with a new producer. Each retry of a record uses the next
-//! fallback: alone in a batch, as a dead letter, without its value, without key and headers. Retries are thus bounded.
+//! fallback: alone in a batch, as a dead letter, with a key, and if the
+//! route allows it without its value, and without key and headers. Retries are thus bounded.
 
 use std::collections::BTreeMap;
 
+use super::messages::{SourceRules, with_id};
 use crate::{
     cluster::{
         ErrorClass,
-        internal::{Producer, RecordPrint, RefusedRecord, Sent, Step, TopicHandle},
+        internal::{Producer, RecordPrint, RefusedRecord, Sent, Step, TopicHandle, TopicRules},
     },
+    dsl::internal::dead_letter_headers::{KEY, OMITTED},
     error::{Error, ErrorKind, Result},
     log_throttle,
     runtime::io::{
@@ -20,7 +23,9 @@ use crate::{
     task::partition_of,
 };
 
-const OMITTED: &str = "millstream.payload.omitted";
+const INVALID_RECORD: &str = "INVALID_RECORD";
+const KEEP_THE_BODY: &str = "the message is not acknowledged; if it is too large, raise max.message.bytes of the topic and \
+    max.request.size of the producer, or give up its body with SourceOptions::drop_oversized_bodies";
 const ERROR_PREFIX: &str = "__streams.errors.";
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -42,6 +47,8 @@ pub(super) struct Route {
     pub(super) keyless_partition_seed: u64,
     /// If set, all records for `topic` go to this partition.
     pub(super) partition: Option<i32>,
+    /// Whether a dead letter may lack its value. Otherwise a message would be acknowledged although no copy of it remains.
+    pub(super) may_omit_payload: bool,
 }
 
 impl Route {
@@ -110,7 +117,22 @@ impl Item {
             (Target::Topic, _) => {
                 let message = format!("a message cannot be written to {}: {problem}", route.topic);
                 return Err(Error::new(ErrorKind::Processing, message)
-                    .advised("set SourceOptions::dead_letter_topic, or remove the message if its system has it"));
+                    .advised("raise the limit that it exceeds, set SourceOptions::dead_letter_topic, or remove the message if its system has it"));
+            }
+            // A compacted topic needs a key, and one that no other letter has.
+            (Target::DeadLetters, _) if record.key.is_none() && problem.contains(INVALID_RECORD) => {
+                let print = RecordPrint::of(None, record.value.as_deref(), Some(record.timestamp));
+                record.key = Some(format!("{:016x}", print.digest()).into_bytes());
+                if record.headers.iter().all(|(name, _)| name != KEY) {
+                    record.headers.push((KEY.to_owned(), None));
+                }
+            }
+            (Target::DeadLetters, 0) if !route.may_omit_payload => {
+                let message = format!(
+                    "a dead letter cannot be written to {}: {problem}",
+                    route.name(Target::DeadLetters)
+                );
+                return Err(Error::new(ErrorKind::Production, message).advised(KEEP_THE_BODY));
             }
             (Target::DeadLetters, 0) => {
                 (record.value, self.omission_level) = (None, 1);
@@ -139,6 +161,8 @@ impl Item {
 
 pub(super) struct Outbox {
     route: Route,
+    /// The rules of the route's topic.
+    rules: TopicRules,
     items: Vec<Item>,
     /// The number of items that were passed to the current producer.
     sent: usize,
@@ -153,6 +177,7 @@ impl Outbox {
     pub(super) fn new(route: Route) -> Self {
         Self {
             route,
+            rules: TopicRules::default(),
             items: Vec::new(),
             sent: 0,
             follows_lone_item: false,
@@ -172,10 +197,25 @@ impl Outbox {
         });
     }
 
-    /// Marks each record for the topic as invalid if `check` finds a problem with its timestamp.
-    pub(super) fn check_timestamps(&mut self, check: impl Fn(i64) -> Option<String>) {
+    /// Whether these rules may reject a record for the topic.
+    pub(super) fn may_break(&self, rules: SourceRules, now_ms: i64) -> bool {
+        let mut valid = (self.items.iter()).filter(|item| item.target == Target::Topic && item.problem.is_none());
+        valid.any(|Item { record, .. }| {
+            rules
+                .topic
+                .max_bytes
+                .is_some_and(|bytes| record.payload_bytes() > bytes / 2)
+                || rules.problem(&self.route.topic, record, now_ms).is_some()
+        })
+    }
+
+    /// Marks the records for the topic that break its rules as invalid. Their sizes are checked when they are sent.
+    pub(super) fn apply(&mut self, rules: SourceRules, now_ms: i64) {
+        self.rules = rules.topic;
         for item in self.items.iter_mut().filter(|item| item.target == Target::Topic) {
-            item.problem = item.problem.take().or_else(|| check(item.record.timestamp));
+            let problem = || rules.problem(&self.route.topic, &item.record, now_ms);
+            let id = item.original.id.as_deref();
+            item.problem = item.problem.take().or_else(|| Some(with_id(problem()?, id)));
         }
     }
 
@@ -209,7 +249,14 @@ impl Outbox {
                 (.., Some(key)) => partition_of(key, partitions),
                 (.., None) => (route.keyless_partition_seed % partitions as u64) as i32,
             };
-            match item.record.send(producer, topic) {
+            let rules = Some(self.rules)
+                .filter(|_| item.target == Target::Topic)
+                .unwrap_or_default();
+            let sent = item.record.lend(topic, |record| {
+                rules.check_size(&route.topic, record, usize::MAX, producer)?;
+                producer.send(record)
+            });
+            match sent {
                 Ok(Sent::Queued) => (self.sent, self.follows_lone_item) = (self.sent + 1, item.is_sent_alone),
                 Ok(Sent::Full) => {
                     producer.serve()?;

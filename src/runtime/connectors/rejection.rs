@@ -12,7 +12,10 @@ use crate::{
         internal::{Producer, ProducerConfig, Step},
     },
     connect::{ConnectError, SinkRecord},
-    dsl::engine::{ErrorContext, ProcessError, ProcessErrorKind, Response},
+    dsl::{
+        engine::{ErrorContext, ProcessError, ProcessErrorKind, Response},
+        internal::repeats,
+    },
     error::{Error, ErrorKind},
     runtime::{
         io::{
@@ -51,10 +54,20 @@ impl Rejection {
         if last_failed.is_none() && call_handler(cx, args, plan, partition, &record, &error) == Response::Fail {
             *last_failed = Some((offset, now));
         }
+        if last_failed.is_none() {
+            let place = format!("{}-{} offset {offset}: {error}", partition.topic, partition.partition);
+            repeats::warn(
+                &format!(
+                    "the target of the sink {} rejects records, which are skipped",
+                    sink.name
+                ),
+                place,
+            );
+        }
         let failure = last_failed.is_some().then(|| {
             Error::new(ErrorKind::Production, format!("the target rejects a record: {error}"))
                 .offset(offset)
-                .advised("correct the target, or install a production handler that skips the record")
+                .advised("correct the target, or skip such records with the setting production_handler=continue")
         });
         // A paused sink retries the record, so each attempt would write another dead letter.
         let is_retried = failure.is_some() && plan.pauses_on_failure;
@@ -76,6 +89,8 @@ impl Rejection {
                     now_ms: args.now.wall_ms,
                     keyless_partition_seed: offset.cast_unsigned(),
                     partition: None,
+                    // The record stays in its topic.
+                    may_omit_payload: true,
                 });
                 let record = SourceRecord {
                     partition: 0,

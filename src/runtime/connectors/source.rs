@@ -14,7 +14,7 @@ use super::{
     adapter::{self, AdapterTask, FromReader, ToReader},
     ids::{BatchIds, StoredIds, key_prefix},
     lag::LagLimit,
-    messages::TimeLimits,
+    messages::SourceRules,
     position::{Position, require_decoded},
     retry::{Retry, adapter_failure, report},
     runner::{Context, StepArgs, Worker},
@@ -114,7 +114,7 @@ impl SourceWorker {
                 key: plan.key(&name),
                 name,
                 partition: plan.options.partition_per_split.then_some(index as i32),
-                limits: TimeLimits::default(),
+                rules: SourceRules::default(),
             },
             writer: None,
             claim: None,
@@ -163,6 +163,7 @@ impl SourceWorker {
             self.claim(cx, args)?;
             if self.transaction.is_none() && !args.is_stopping {
                 self.begin(args.now)?;
+                self.check_rules(cx, args.now.wall_ms)?;
             }
             let (Some(transaction), Some(writer)) = (&mut self.transaction, &mut self.writer) else {
                 return Ok(());
@@ -183,7 +184,7 @@ impl SourceWorker {
                 return Err(Failure::Unfinished(POLL));
             }
             let (topic, waker) = (&split.plan.endpoint.topic, cx.waker.clone());
-            split.limits = TimeLimits::fetch(cx.admin.as_mut(), topic)?;
+            split.rules = SourceRules::read(cx.admin.as_mut(), topic, &b.config)?;
             self.writer = Some(SourceWriter::new(
                 &*b.cluster,
                 &b.service_config(),
@@ -223,10 +224,9 @@ impl SourceWorker {
             .update(|status| status.complete_to_ms = position.watermark_ms);
         if self.stored.as_ref().is_some_and(|stored| stored.position == position) {
             // The batches of the reader are still the next to commit, but have aged.
-            let check = |time| split.limits.check(time, args.now.wall_ms).err();
-            self.transaction
-                .iter_mut()
-                .for_each(|t| t.outbox.check_timestamps(check));
+            if let Some(transaction) = &mut self.transaction {
+                transaction.outbox.apply(split.rules, args.now.wall_ms);
+            }
         } else if self.transaction.as_ref().is_some_and(|t| t.is_stored(&position, ids)) {
             self.on_transaction_committed(args.now);
         } else {
@@ -271,6 +271,18 @@ impl SourceWorker {
                 IDLE_INTERVAL
             };
         self.transaction = Some(Transaction::new(&self.split, stored, read, now.wall_ms)?);
+        Ok(())
+    }
+
+    /// Applies the topic's rules to a new transaction. They may have changed, so they are read again before they reject a message.
+    fn check_rules(&mut self, cx: &mut Context, now_ms: i64) -> AttemptResult {
+        let (split, Some(transaction)) = (&mut self.split, &mut self.transaction) else {
+            return Ok(());
+        };
+        if transaction.outbox.may_break(split.rules, now_ms) {
+            split.rules = SourceRules::read(cx.admin.as_mut(), &split.plan.endpoint.topic, &cx.blueprint.config)?;
+        }
+        transaction.outbox.apply(split.rules, now_ms);
         Ok(())
     }
 

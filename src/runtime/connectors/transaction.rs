@@ -7,7 +7,7 @@ use rustc_hash::FxHashSet;
 
 use super::{
     ids::{BatchIds, ExpiredBatchCounts, StoredIds, digest},
-    messages::{TimeLimits, convert},
+    messages::{SourceRules, convert},
     outbox::{Original, Outbox, Route, Target},
     position::Position,
 };
@@ -59,7 +59,7 @@ pub(super) struct Split {
     pub(super) key: String,
     /// The partition of all the split's records, or `None` to partition them by key.
     pub(super) partition: Option<i32>,
-    pub(super) limits: TimeLimits,
+    pub(super) rules: SourceRules,
 }
 
 pub(super) struct Transaction {
@@ -113,8 +113,7 @@ impl Transaction {
                     continue;
                 }
             }
-            let (record, original, problem) =
-                convert(options, split.limits, (message, redelivers && id.is_none()), now_ms);
+            let (record, original, problem) = convert(options, (message, redelivers && id.is_none()), now_ms);
             // A timestamp in the future must not advance the watermark, because later messages can still be older.
             latest = latest.max(Some(record.timestamp).filter(|time| problem.is_none() && *time <= now_ms));
             outbox.push(Target::Topic, record, original, problem);
@@ -199,6 +198,7 @@ impl Split {
             now_ms,
             keyless_partition_seed: sequence,
             partition: self.partition,
+            may_omit_payload: self.plan.options.drops_oversized_bodies,
         }
     }
 }

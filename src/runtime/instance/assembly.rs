@@ -41,7 +41,7 @@ use crate::{
         },
         stream::{KeyRoutes, StreamThread, ThreadContext},
     },
-    task::{LimitLookup, Output, ProducerFactory, SizeLimits},
+    task::{Output, ProducerFactory},
 };
 
 /// The backoff before a thread is replaced, so that a recurring error cannot cause a busy loop.
@@ -278,12 +278,11 @@ impl StreamThreadFactory {
             &b.config.application_id,
             waker.clone(),
         )?;
-        let limits = SizeLimits::new(self.limit_lookup(), None);
         let output = Output::new(
             self.producer_factory(),
             b.config.exactly_once(),
             self.producer_buffer_waiter(),
-            limits,
+            b.known_rules(&self.name),
         )?;
         let output = b.with_dead_letter_topics(output.sharing(b.counts.clone()));
         let link = self.join();
@@ -313,21 +312,6 @@ impl StreamThreadFactory {
             key_routes: KeyRoutes::new(&b.topology, &b.config.application_id),
         };
         Ok(StreamThread::new(cx, consumer, output, group, link, now))
-    }
-
-    /// Returns a function that reads a topic's `max.message.bytes`. The request blocks the stream thread briefly, as
-    /// the lookup of a sink topic's partition count does. It is needed only for large records.
-    fn limit_lookup(&self) -> LimitLookup {
-        let (cluster, client_id) = (self.blueprint.cluster.clone(), format!("{}-admin", self.name));
-        let (completeness, mut admin) = (self.blueprint.completeness.clone(), None);
-        Box::new(move |topic| {
-            if admin.is_none() {
-                admin = cluster.admin(&client_id).ok();
-            }
-            let found = completeness.record_limit(admin.as_deref_mut()?, topic);
-            let found = found.inspect_err(|error| tracing::debug!(topic, %error, "could not read max.message.bytes"));
-            found.ok()??.try_into().ok()
-        })
     }
 
     fn producer_factory(&self) -> ProducerFactory {

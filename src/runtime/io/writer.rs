@@ -67,11 +67,15 @@ impl SourceRecord {
     }
 
     pub(in crate::runtime) fn send(&self, producer: &mut dyn Producer, topic: TopicHandle) -> cluster::Result<Sent> {
+        self.lend(topic, |record| producer.send(record))
+    }
+
+    pub(in crate::runtime) fn lend<T>(&self, topic: TopicHandle, f: impl FnOnce(&ProducerRecord<'_>) -> T) -> T {
         let headers = Headers::new();
         for (name, value) in &self.headers {
             headers.add(name, value.as_deref());
         }
-        producer.send(&ProducerRecord {
+        f(&ProducerRecord {
             topic,
             partition: self.partition,
             key: self.key.as_deref(),

@@ -91,6 +91,18 @@ impl Blueprint {
         all.fold(output, Output::with_dead_letter_topic)
     }
 
+    /// Returns what reads the settings of a thread's topics. The request blocks the thread briefly, as the lookup of a
+    /// partition count does.
+    pub(in crate::runtime) fn known_rules(&self, thread: &str) -> crate::task::KnownRules {
+        let (cluster, client_id) = (self.cluster.clone(), format!("{thread}-admin"));
+        let (completeness, mut admin) = (self.completeness.clone(), None);
+        let lookup = move |topic: &str| {
+            let client = admin.take().map_or_else(|| cluster.admin(&client_id), Ok)?;
+            completeness.rules(admin.insert(client).as_mut(), topic)
+        };
+        crate::task::KnownRules::new(Box::new(lookup), self.config.expiring_outputs.clone())
+    }
+
     /// Creates a consumer that reports the partitions it cannot read to the metrics and to `KafkaStreams::stall`.
     pub(in crate::runtime) fn consumer(
         &self,

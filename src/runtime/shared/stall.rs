@@ -6,7 +6,7 @@
 use std::{
     fmt,
     sync::{
-        Mutex, PoisonError,
+        Arc, Mutex, PoisonError, Weak,
         atomic::{AtomicU64, Ordering::Relaxed},
     },
     time::Duration,
@@ -15,6 +15,7 @@ use std::{
 use crate::{
     cluster::UnreadablePartition,
     connect::status::Statuses,
+    dsl::{internal::CallPlace, topology::Topology},
     metrics::{BlockedTask, counters::Metrics},
 };
 
@@ -36,6 +37,8 @@ pub struct Stall {
     pub holdups: Vec<BlockedTask>,
     /// Describes the source or sink that has made no progress.
     connector: Option<String>,
+    /// Where a function of the topology is blocked.
+    call: Option<String>,
 }
 
 const PARTITION: &str = "a partition to become readable";
@@ -52,6 +55,7 @@ impl Stall {
             unreadable: Vec::new(),
             holdups: Vec::new(),
             connector: None,
+            call: None,
         }
     }
 
@@ -69,14 +73,8 @@ impl Stall {
     fn combine(commits: Option<Self>, mut unreadable: Vec<UnreadablePartition>) -> Option<Self> {
         unreadable.retain(|partition| partition.lasting > STALL_THRESHOLD);
         unreadable.sort_by_key(|partition| std::cmp::Reverse(partition.lasting));
-        let (lasting, waits_for) = match commits {
-            Some(commits) => (commits.lasting, commits.waits_for),
-            None => (unreadable.first()?.lasting, PARTITION),
-        };
-        Some(Self {
-            unreadable,
-            ..Self::new(lasting, waits_for)
-        })
+        let stall = commits.or_else(|| Some(Self::new(unreadable.first()?.lasting, PARTITION)))?;
+        Some(Self { unreadable, ..stall })
     }
 
     /// Adds to `other` the tasks that have waited too long for an upstream task of an ordered repartition topic.
@@ -127,9 +125,14 @@ impl fmt::Display for Stall {
         if self.blocks_commits() {
             let (seconds, what) = (self.lasting.as_secs(), self.waits_for);
             let separator = if self.unreadable.is_empty() { "" } else { "; " };
+            let call = self
+                .call
+                .as_ref()
+                .map(|call| format!(", in {call}"))
+                .unwrap_or_default();
             write!(
                 f,
-                "nothing has been committed for {seconds} s, waiting for {what}{separator}"
+                "nothing has been committed for {seconds} s, waiting for {what}{call}{separator}"
             )?;
         }
         let Some(longest) = self.unreadable.first() else {
@@ -153,6 +156,7 @@ pub(crate) struct ThreadProgress {
     /// When the thread last ran its own loop instead of a user function. The unit and initial value are as above.
     responded_ms: AtomicU64,
     waits_for: Mutex<&'static str>,
+    tasks: Mutex<Vec<(Weak<CallPlace>, Topology)>>,
 }
 
 /// The default reason for a stall.
@@ -164,6 +168,7 @@ impl Default for ThreadProgress {
             clean_ms: AtomicU64::new(u64::MAX),
             responded_ms: AtomicU64::new(u64::MAX),
             waits_for: Mutex::new(USER_CODE),
+            tasks: Mutex::default(),
         }
     }
 }
@@ -194,7 +199,21 @@ impl ThreadProgress {
             true => USER_CODE,
             false => *self.waits_for.lock().unwrap_or_else(PoisonError::into_inner),
         };
-        (lasting > commit_interval + STALL_THRESHOLD).then(|| Stall::new(lasting, waits_for()))
+        let stall = (lasting > commit_interval + STALL_THRESHOLD).then(|| Stall::new(lasting, waits_for()))?;
+        let call = (stall.waits_for == USER_CODE).then(|| self.current_call()).flatten();
+        Some(Stall { call, ..stall })
+    }
+
+    /// Adds a task of the thread, until it is dropped.
+    pub(crate) fn watch(&self, task: &Arc<CallPlace>, topology: &Topology) {
+        let mut tasks = self.tasks.lock().unwrap_or_else(PoisonError::into_inner);
+        tasks.retain(|(task, _)| task.strong_count() > 0);
+        tasks.push((Arc::downgrade(task), topology.clone()));
+    }
+
+    fn current_call(&self) -> Option<String> {
+        let tasks = self.tasks.lock().unwrap_or_else(PoisonError::into_inner);
+        (tasks.iter()).find_map(|(task, topology)| topology.plan().describe_call(&*task.upgrade()?))
     }
 }
 

@@ -10,6 +10,7 @@ use futures::channel::mpsc::{UnboundedReceiver, UnboundedSender, unbounded};
 use tokio::sync::Notify;
 
 use super::stall::{Stall, ThreadProgress};
+use crate::dsl::{internal::CallPlace, topology::Topology};
 use crate::error::Error;
 
 /// The lifecycle state of an instance. Names and transitions match `KafkaStreams.State`.
@@ -90,6 +91,8 @@ struct Inner {
     listeners: Vec<UnboundedSender<State>>,
     error: Option<Error>,
     coordinator_error: Option<String>,
+    /// The ACLs that the application needs, for an authorization error.
+    acls: String,
 }
 
 /// The lifecycle state and the thread states of an instance, shared by all its threads.
@@ -116,6 +119,7 @@ impl StateMachine {
                 listeners: Vec::new(),
                 error: None,
                 coordinator_error: None,
+                acls: String::new(),
             }),
             changed: Notify::new(),
             thread_progress: RwLock::new((0..threads).map(|_| ThreadProgress::default()).collect()),
@@ -163,6 +167,13 @@ impl StateMachine {
         }
     }
 
+    /// Lets a stall of the thread say where one of its tasks is blocked.
+    pub(crate) fn watch_task(&self, thread: usize, task: &Arc<CallPlace>, topology: &Topology) {
+        if let Some(progress) = self.thread_progress().get(thread) {
+            progress.watch(task, topology);
+        }
+    }
+
     /// Returns the stall of a thread that is stuck in a user function.
     pub(crate) fn stuck_thread(&self, now: Duration, commit_interval: Duration) -> Option<Stall> {
         let (inner, thread_progress) = (self.lock(), self.thread_progress());
@@ -187,6 +198,10 @@ impl StateMachine {
             .filter(|(t, _)| **t != ThreadState::Dead);
         let stalls = alive.filter_map(|(_, progress)| progress.stall(now, commit_interval));
         stalls.max_by_key(|stall| stall.lasting)
+    }
+
+    pub(crate) fn set_needed_acls(&self, acls: String) {
+        self.lock().acls = acls;
     }
 
     /// Records the error of the last coordinator response, or clears it.
@@ -268,6 +283,7 @@ impl StateMachine {
 
     pub(crate) fn fail(&self, error: Error) {
         let mut inner = self.lock();
+        let error = error.with_needed_acls(&inner.acls);
         inner.error.get_or_insert(error);
         self.transition(&mut inner, State::PendingError);
         drop(inner);

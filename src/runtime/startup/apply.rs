@@ -3,6 +3,7 @@
 //! Other instances may be starting too, so an action that could do harm first checks what it was planned on. After a
 //! retriable failure, as after a crash, the next inspection finds what is left to do.
 
+use super::required_topics;
 use std::{collections::BTreeMap, slice::from_ref, sync::Arc, time::Duration};
 
 use super::{
@@ -98,6 +99,10 @@ pub(super) async fn apply(
             }
             Action::RequestMove { topics, found } => request_move(session, topics, found)?,
             Action::RequestOutputTopics(topics) => request_output_topics(session.admin, topics),
+            Action::RequireDeadLetterTopics(topics) => {
+                required_topics::await_dead_letter_topics(session, topics).await?
+            }
+            Action::RequireSettings(topics) => required_topics::await_settings(session, topics).await?,
             Action::LoadHistory(topic) => warm_start.load(session, topic).await.map_err(Failure::Fatal)?,
         }
         // The simulator can crash the instance only at a pause.

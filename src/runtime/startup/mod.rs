@@ -14,6 +14,7 @@ pub(crate) mod history;
 mod inspect;
 pub(crate) mod moves;
 mod plan;
+mod required_topics;
 pub(crate) mod session;
 pub(crate) mod state_dir;
 #[cfg(test)]
@@ -27,7 +28,7 @@ use facts::Known;
 use history::WarmStart;
 use inspect::{Inspector, protocol::ProtocolChoice, sources};
 pub use plan::DeploymentPlan;
-use plan::{Context, Plan};
+use plan::{Access, Context, Plan};
 use session::{Session, client_id};
 use steps::Timer;
 use version::Registration;
@@ -56,6 +57,7 @@ use crate::{
     },
     config::StreamsConfig,
     dsl::{
+        engine::TopicRef,
         internal::{
             calls::{CallRuntime, Spawn},
             changes::manifest_of,
@@ -85,10 +87,35 @@ pub(crate) struct Startup {
 
 impl Startup {
     /// Checks and prepares the cluster, and returns what the threads are built from.
-    pub(crate) async fn run(mut self, timer: &Timer, admin: &mut dyn Admin) -> Result<Blueprint> {
+    pub(crate) async fn run(self, timer: &Timer, admin: &mut dyn Admin) -> Result<Blueprint> {
+        let mut acls = self.needed_acls(None);
+        let prepared = self.prepare(timer, admin, &mut acls).await;
+        let blueprint = prepared.map_err(|error| error.with_needed_acls(&acls))?;
+        blueprint.state.set_needed_acls(acls);
+        Ok(blueprint)
+    }
+
+    fn needed_acls(&self, version: Option<&Registration>) -> String {
+        let (topology, config, connectors) = (&self.topology, &self.config, &self.connectors);
+        let parts = topology.subtopologies();
+        let has_state = parts
+            .iter()
+            .any(|part| !part.stores.is_empty() || part.sinks.iter().any(|sink| matches!(sink, TopicRef::Internal(_))));
+        let access = Access {
+            topology,
+            config,
+            connectors,
+            version,
+            has_internal_topics: has_state || topology.event_time().is_exact() || connectors.has_sources(),
+        };
+        access.to_string()
+    }
+
+    async fn prepare(mut self, timer: &Timer, admin: &mut dyn Admin, acls: &mut String) -> Result<Blueprint> {
         let (patterns, sources) = self.check_setup(timer, admin).await?;
         state_dir::bind_to_cluster(&self.engine, admin)?;
         let version = self.inspect_version(timer, admin).await?;
+        *acls = self.needed_acls(version.as_ref());
         self.move_state(timer, admin, false).await?;
         let cluster = self.cluster.clone();
         let mut choice = ProtocolChoice::new(timer, &*cluster, &self.config, self.config.startup_timeout).await?;

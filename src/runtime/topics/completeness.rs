@@ -14,9 +14,12 @@ use std::{
     sync::{Arc, Mutex, MutexGuard, PoisonError},
 };
 
-use super::{Kind, Settings, SettingsByTopic, Topic, effect, kinds::RETENTION_BYTES, read, settings::record_limit};
+use super::{Kind, Settings, SettingsByTopic, Topic, effect, kinds::RETENTION_BYTES, read, settings::rules};
 use crate::{
-    cluster::{self, Admin, OffsetToCommit, TopicPartition, internal::RecordBatch},
+    cluster::{
+        self, Admin, OffsetToCommit, TopicPartition,
+        internal::{RecordBatch, TopicRules},
+    },
     config::{StreamsConfig, TopologyChanges},
     dsl::internal::{
         IntoOrdered,
@@ -87,9 +90,9 @@ impl Completeness {
         self.read(admin, &Vec::from_iter(self.topics.keys().cloned()))
     }
 
-    /// Returns the `max.message.bytes` of any topic. That of a journal follows its source's.
-    pub(in crate::runtime) fn record_limit(&self, admin: &mut dyn Admin, topic: &str) -> cluster::Result<Option<i64>> {
-        record_limit(admin, topic, self.topics.get(topic))
+    /// Reads the rules of any topic. The size limit of a journal follows its source's.
+    pub(in crate::runtime) fn rules(&self, admin: &mut dyn Admin, topic: &str) -> cluster::Result<Option<TopicRules>> {
+        rules(admin, topic, self.topics.get(topic))
     }
 
     /// Returns the witnesses that a task must keep for a changelog, because its retention cannot be read.
@@ -175,13 +178,30 @@ impl Completeness {
     ) -> Result<()> {
         let topic = self.topics.get(&*partition.topic).filter(|topic| topic.is_purged());
         if let Some(topic) = topic
-            && let Some(exposure) = self.find(topic, Danger::Deletion).first()
+            && let Some(cause) = self.cause_of_skip(topic)
             && let Some(first) = first()?
         {
             let loss = format!("unprocessed records before offset {first} are gone");
-            return self.refuse(topic, partition, &loss, Some(effect(exposure)));
+            return self.refuse(topic, partition, &loss, Some(cause));
         }
         Ok(())
+    }
+
+    fn cause_of_skip(&self, topic: &Topic) -> Option<String> {
+        let is_unreadable = matches!(self.known().settings.get(topic.name()), Some((_, None)));
+        let unexplained = (is_unreadable && topic.kind == Kind::Repartition)
+            .then(|| "without DESCRIBE_CONFIGS, it is unknown whether its retention has deleted them".to_owned());
+        self.find(topic, Danger::Deletion).first().map(effect).or(unexplained)
+    }
+
+    /// Whether a running task must open again before it skips deleted records of this topic. They are not lost if another
+    /// owner has processed them, which only [`check_committed`](Self::check_committed) can tell.
+    pub(in crate::runtime) fn needs_committed_offset(&self, topic: &str) -> bool {
+        !self.accepts_loss
+            && self
+                .topics
+                .get(topic)
+                .is_some_and(|topic| topic.kind == Kind::Repartition)
     }
 
     /// Checks the offset that a task has committed, when it is opened. Only the records before it are ever purged.

@@ -8,7 +8,10 @@ use std::{
 
 use super::kinds::{Configs, LAG, POLICY, RECORD_BYTES, RETENTION, RETENTION_BYTES, TIMESTAMPS, Topic};
 use crate::{
-    cluster::{Admin, ClusterError, ErrorClass, Result, internal::codes::INVALID_CONFIG},
+    cluster::{
+        Admin, ClusterError, ErrorClass, Result,
+        internal::{TopicRules, codes::INVALID_CONFIG},
+    },
     dsl::internal::{
         IntoOrdered,
         manifest::{Danger, Exposure, progress_topic},
@@ -178,29 +181,31 @@ impl Settings {
     }
 }
 
-/// Returns `max.message.bytes` of a topic. If it copies topics whose limits have been raised, its own is raised first.
-pub(super) fn record_limit(admin: &mut dyn Admin, name: &str, topic: Option<&Topic>) -> Result<Option<i64>> {
+/// Reads the rules of a topic. If it copies topics whose size limits have been raised, its own is raised first.
+pub(super) fn rules(admin: &mut dyn Admin, name: &str, topic: Option<&Topic>) -> Result<Option<TopicRules>> {
     /// This blocks a stream thread.
     const TIMEOUT: Duration = Duration::from_secs(2);
     let limit_of = |admin: &mut dyn Admin, topics: &[String]| {
         let limits = admin.topic_setting(topics, RECORD_BYTES, TIMEOUT)?.into_iter();
         Ok::<_, ClusterError>(limits.filter_map(|bytes| bytes?.parse::<i64>().ok()).max())
     };
-    let limit = limit_of(admin, &[name.to_owned()])?;
+    let rules = TopicRules::read(admin, name, TIMEOUT)?;
+    let limit = rules.and_then(|rules| rules.max_bytes);
     let Some((topic, bytes)) = topic.filter(|topic| !topic.originals.is_empty()).zip(limit) else {
-        return Ok(limit);
+        return Ok(rules);
     };
     let copied_bytes = limit_of(admin, &topic.originals).unwrap_or(None);
     let found = Settings([(RECORD_BYTES.to_owned(), bytes.to_string())].into_map());
     let Some(raised) = found.make_room(admin, &topic.clone().copying(&topic.originals, copied_bytes))? else {
-        return Ok(limit);
+        return Ok(rules);
     };
     // The brokers learn of a change shortly after the controller.
     let start = Instant::now();
     while limit_of(admin, from_ref(topic.name()))? < Some(raised) && start.elapsed() < TIMEOUT {
         std::thread::sleep(TIMEOUT / 100);
     }
-    Ok(Some(raised))
+    let max_bytes = raised.try_into().ok();
+    Ok(rules.map(|rules| TopicRules { max_bytes, ..rules }))
 }
 
 fn wanted(topic: &Topic, name: &str) -> (String, String) {

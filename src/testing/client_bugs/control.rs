@@ -51,6 +51,10 @@ impl Admin for BuggyAdmin {
         self.0.topic_setting(topics, name, timeout)
     }
 
+    fn topic_settings(&mut self, topic: &str, names: &[&str], timeout: Duration) -> Result<Vec<Option<String>>> {
+        self.0.topic_settings(topic, names, timeout)
+    }
+
     fn partition_counts(&mut self, topics: &[String], timeout: Duration) -> Result<Vec<(String, i32)>> {
         self.0.partition_counts(topics, timeout)
     }

@@ -116,7 +116,7 @@ async fn invalid_messages_become_dead_letters_without_a_redelivery() {
     let (invalid, reasons): (Vec<_>, Vec<_>) = invalid_messages().into_iter().unzip();
     broker.publish((0..20).map(message).chain(invalid).chain((20..90).map(message)));
     let source = SourceOptions::new(broker.clone()).dead_letter_topic("dead");
-    env.run(env.app("a").source("in", source)).await;
+    env.run(env.app("a").source("in", source.drop_oversized_bodies())).await;
     assert_eq!(env.numbers("in"), up_to(90));
     let mut letters = env.records("dead");
     let omitted = letters
@@ -147,6 +147,49 @@ async fn invalid_message_stops_the_instance_and_stays_in_its_queue() {
             (0, 2, 0)
         );
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_message_is_not_acknowledged_without_its_body() {
+    let (env, broker) = (TestEnv::new(), Broker::queue());
+    broker.publish([message_with(0, |m| m.value = Some(vec![0; 2 << 20]))]);
+    let source = SourceOptions::new(broker.clone()).dead_letter_topic("dead");
+    let error = env.run_until_failure(env.app("a").source("in", source)).await;
+    for remedy in ["max.message.bytes", "max.request.size", "drop_oversized_bodies"] {
+        assert_error(&error, ErrorKind::Production, remedy);
+    }
+    assert_eq!((env.records("dead").len(), broker.lock().acknowledged), (0, 0));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_source_reads_the_rules_of_its_topic_again_before_it_rejects_a_message() {
+    use millstream::cluster::Cluster;
+
+    let (env, broker) = (TestEnv::with_input(&STRICT), Broker::queue());
+    broker.publish([message(0)]);
+    let app = env.start(env.app("a").source("in", broker.clone())).await;
+    app.until_caught_up(TIMEOUT).await.unwrap();
+    let unlimited = [("retention.ms".to_owned(), "-1".to_owned())];
+    let mut admin = env.cluster.admin("test").unwrap();
+    admin.set_topic_configs("in", &unlimited, TIMEOUT).unwrap();
+    broker.publish([message_with(1, |m| m.timestamp = Some(5))]);
+    app.until_caught_up(TIMEOUT).await.unwrap();
+    assert_eq!(env.numbers("in"), up_to(2));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_source_does_not_start_on_a_topic_that_it_cannot_check() {
+    let (env, broker) = (TestEnv::new(), Broker::queue());
+    millstream::internal::memory::hide_settings(&env.cluster, "in", true);
+    broker.publish([message(0)]);
+    let error = env.run_until_failure(env.app("a").source("in", broker.clone())).await;
+    assert_error(&error, ErrorKind::Configuration, "DESCRIBE_CONFIGS");
+    env.run(env.app("a").source("in", broker.clone()).accept_unchecked_topics(true))
+        .await;
+    broker.publish([message_with(1, |m| m.timestamp = Some(5))]);
+    let error = env.run_until_failure(env.app("a").source("in", broker.clone())).await;
+    assert_error(&error, ErrorKind::Processing, "Kafka's default retention.ms");
+    assert_eq!((env.numbers("in"), broker.lock().acknowledged), (up_to(1), 1));
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -5,6 +5,7 @@ mod clocks;
 mod duplicates;
 mod guarantees;
 mod lateness;
+mod outputs;
 
 use std::time::Duration;
 

@@ -116,7 +116,10 @@ fn an_unreadable_row_is_an_error_and_does_not_take_the_next_update_with_it() {
     let pipe = |driver: &TopologyTestDriver, n: i64| driver.pipe_at("in", "a".to_owned(), n, n);
     let error = pipe(&TopologyTestDriver::new(&topology).unwrap(), 0).unwrap_err();
     assert!(error.to_string().contains("tags"), "{error}");
-    let skipping = TopologyTestDriver::builder(&topology).handlers(Handlers::default().processing(LogAndContinue));
+    let skipping = TopologyTestDriver::builder(&topology).handlers(Handlers {
+        processing: std::sync::Arc::new(LogAndContinue),
+        ..Handlers::default()
+    });
     let driver = skipping.build().unwrap();
     for n in [0, 1] {
         pipe(&driver, n).unwrap();

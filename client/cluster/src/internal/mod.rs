@@ -11,6 +11,7 @@ mod producer;
 mod record_size;
 mod rejected;
 mod throttling;
+mod topic_rules;
 mod waker;
 
 pub use self::{
@@ -24,6 +25,7 @@ pub use self::{
     record_size::RecordSize,
     rejected::{RecordPrint, RefusedRecord},
     throttling::{Stopwatch, Throttling},
+    topic_rules::TopicRules,
     waker::{NoopWaker, Waker},
 };
 pub use crate::read_failures::{REPORT_INTERVAL, ReadFailures};

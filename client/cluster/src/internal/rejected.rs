@@ -8,7 +8,10 @@ use crate::TopicPartition;
 
 /// A fingerprint of a record's key, value and timestamp. It ignores headers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub struct RecordPrint(u64);
+pub struct RecordPrint {
+    hash: u64,
+    timestamp: Option<i64>,
+}
 
 impl RecordPrint {
     /// Computes the fingerprint of a record for [`Producer::send`](crate::internal::Producer::send).
@@ -18,7 +21,17 @@ impl RecordPrint {
         // With librdkafka, timestamp 0 is written as 1, so both must have the same fingerprint.
         let timestamp = timestamp.map(|time| time.max(1));
         (key, value, timestamp).hash(&mut hasher);
-        Self(hasher.finish())
+        let hash = hasher.finish();
+        Self { hash, timestamp }
+    }
+
+    /// Returns a hash of the key, the value and the timestamp.
+    pub fn digest(self) -> u64 {
+        self.hash
+    }
+
+    pub fn timestamp(self) -> Option<i64> {
+        self.timestamp
     }
 }
 

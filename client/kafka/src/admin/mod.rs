@@ -384,6 +384,33 @@ fn names(partitions: &[TopicPartition]) -> Vec<&str> {
     names
 }
 
+impl WireAdmin {
+    fn describe_settings(
+        &mut self,
+        topics: &[String],
+        names: &[&str],
+        timeout: Duration,
+    ) -> Result<Vec<Option<String>>> {
+        let wanted = (topics.to_vec(), Vec::from_iter(names.iter().map(ToString::to_string)));
+        let values = self.run(timeout, wanted, move |pool, wanted| {
+            topic_configs::describe(pool, &wanted.0, &wanted.1).boxed()
+        });
+        match values {
+            Err(error) if error.code == UNSUPPORTED_VERSION => {
+                self.shared.settings.describe_configs_warning.call_once(|| {
+                    tracing::warn!(
+                        %error,
+                        "the cluster does not offer DescribeConfigs, so the settings of topics are neither checked nor \
+                         used, and no ACL changes that; docs/providers.md lists the effects"
+                    );
+                });
+                Ok(vec![None; topics.len() * names.len()])
+            }
+            values => values,
+        }
+    }
+}
+
 impl Admin for WireAdmin {
     fn cluster_id(&mut self, timeout: Duration) -> Result<Option<String>> {
         self.run(timeout, (), |pool, ()| {
@@ -402,23 +429,11 @@ impl Admin for WireAdmin {
     }
 
     fn topic_setting(&mut self, topics: &[String], name: &str, timeout: Duration) -> Result<Vec<Option<String>>> {
-        let wanted = (topics.to_vec(), name.to_owned());
-        let values = self.run(timeout, wanted, move |pool, wanted| {
-            topic_configs::describe_setting(pool, &wanted.0, &wanted.1).boxed()
-        });
-        match values {
-            Err(error) if error.code == UNSUPPORTED_VERSION => {
-                self.shared.settings.describe_configs_warning.call_once(|| {
-                    tracing::warn!(
-                        %error,
-                        "the cluster does not offer DescribeConfigs, so the settings of topics are neither checked nor \
-                         used, and no ACL changes that; docs/providers.md lists the effects"
-                    );
-                });
-                Ok(vec![None; topics.len()])
-            }
-            values => values,
-        }
+        self.describe_settings(topics, &[name], timeout)
+    }
+
+    fn topic_settings(&mut self, topic: &str, names: &[&str], timeout: Duration) -> Result<Vec<Option<String>>> {
+        self.describe_settings(&[topic.to_owned()], names, timeout)
     }
 
     fn partition_counts(&mut self, topics: &[String], timeout: Duration) -> Result<Vec<(String, i32)>> {

@@ -19,7 +19,7 @@ const ALTER_CONFIGS: (i16, i16) = (0, 1);
 /// Resource types.
 pub(super) const TOPIC: i8 = 2;
 pub(super) const GROUP: i8 = 32;
-/// UNKNOWN_TOPIC_OR_PARTITION and TOPIC_ and CLUSTER_AUTHORIZATION_FAILED. `describe_setting` returns `None` for these.
+/// UNKNOWN_TOPIC_OR_PARTITION and TOPIC_ and CLUSTER_AUTHORIZATION_FAILED. `describe` returns `None` for these.
 const IGNORED_ERRORS: [i16; 3] = [3, 29, 31];
 const SET: i8 = 0;
 
@@ -47,13 +47,13 @@ pub(super) async fn set(pool: &mut Pool, kind: i8, name: &str, configs: &[(Strin
     Ok(())
 }
 
-/// Returns one setting of each topic, or `None` where it is unknown.
-pub(crate) async fn describe_setting(pool: &mut Pool, topics: &[String], name: &str) -> Result<Vec<Option<String>>> {
+/// Returns the settings `names` of each topic in turn, or `None` where one is unknown.
+pub(crate) async fn describe(pool: &mut Pool, topics: &[String], names: &[String]) -> Result<Vec<Option<String>>> {
     let resources = topics.iter().map(|topic| {
         DescribeConfigsResource::default()
             .with_resource_type(TOPIC)
             .with_resource_name(text(topic))
-            .with_configuration_keys(Some(vec![text(name)]))
+            .with_configuration_keys(Some(names.iter().map(|name| text(name)).collect()))
     });
     let request = DescribeConfigsRequest::default().with_resources(resources.collect());
     let broker = pool.any_broker().await?;
@@ -64,7 +64,7 @@ pub(crate) async fn describe_setting(pool: &mut Pool, topics: &[String], name: &
         let message = result.error_message.as_deref();
         return Err(broker_error(Call::DescribeTopics, result.error_code, &what, message));
     }
-    let setting = |topic: &String| {
+    let setting = |topic: &String, name: &str| {
         let of_topic = response
             .results
             .iter()
@@ -72,5 +72,8 @@ pub(crate) async fn describe_setting(pool: &mut Pool, topics: &[String], name: &
         let found = of_topic.configs.iter().find(|config| &*config.name == name)?;
         found.value.as_ref().map(|value| value.to_string())
     };
-    Ok(topics.iter().map(setting).collect())
+    let all = topics
+        .iter()
+        .flat_map(|topic| names.iter().map(|name| setting(topic, name)));
+    Ok(all.collect())
 }

@@ -336,16 +336,11 @@ pub(crate) fn lookup_error(key_type: CoordinatorType, key: &str, code: i16) -> C
         CoordinatorType::Transaction => "transactional id",
     };
     let name = codes::name(code);
-    let advice = if matches!(code, 30 | 53) {
-        "; grant DESCRIBE on it"
-    } else {
-        ""
-    };
     let class = if codes::is_transient(code) {
         ErrorClass::Retry
     } else {
         ErrorClass::Fatal
     };
-    let message = format!("finding the coordinator of the {what} {key}: {name} ({code}){advice}");
+    let message = format!("finding the coordinator of the {what} {key}: {name} ({code})");
     ClusterError::new(class, code.into(), message)
 }

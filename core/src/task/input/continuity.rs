@@ -287,8 +287,7 @@ impl Input {
         };
         let next = match log.policy {
             Some(OffsetReset::None) => None,
-            // A repartition topic has infinite retention. Its records were purged because another owner of the task
-            // had processed them, so nothing is lost.
+            // The runtime passes on a gap in a repartition topic only if its loss is accepted.
             _ if is_deleted && (log.origin == Origin::Chosen || log.kind == SourceKind::Repartition) => Some(first),
             Some(OffsetReset::Latest) => Some(end),
             _ if !is_deleted && has_state => None,

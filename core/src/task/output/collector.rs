@@ -15,12 +15,13 @@ use super::{
     Stamper, Withholding, Written,
     held_changes::{HeldRecords, ReleasedChanges},
     partitioner::{Sticky, partition_of},
-    producer::{Output, ResolvedTopic},
+    producer::{Output, ResolvedTopic, is_unwritable},
     retention::{RetentionGuard, tombstone_key},
 };
 use crate::{
     cluster::{ClusterError, ErrorClass, TaskId, TopicPartition, internal::ProducerRecord},
     dsl::{
+        engine::TopicRef,
         internal::{Collector, CollectorError, OutgoingRecord, SinkTopic, Stamp, repeats},
         topology::Topology,
     },
@@ -34,6 +35,8 @@ use crate::{
 /// A destination topic, resolved once per producer.
 pub(crate) struct TargetTopic {
     name: Arc<str>,
+    /// Whether it is a topic of the user, whose retention the application does not control.
+    is_output: bool,
     written: Option<Rc<Written>>,
     retention: Option<RetentionGuard>,
     /// The rank and the held records of a changelog. `None` if records for this topic are sent immediately.
@@ -54,6 +57,7 @@ impl TargetTopic {
     pub(crate) fn new(name: Arc<str>, task_partition: i32) -> Self {
         Self {
             name,
+            is_output: false,
             written: None,
             retention: None,
             held: None,
@@ -171,7 +175,8 @@ impl TaskCollector {
     }
 
     pub(crate) fn send_to(&self, target: &TargetTopic, record: &ProducerRecord<'_>) -> Result<(), ClusterError> {
-        self.output.send_to_sink(&target.name, record)
+        let topic = self.output.resolve(&target.resolved, &target.name)?;
+        self.output.check_and_send(&target.name, &topic.usual, record)
     }
 
     pub(crate) fn stamper(&self) -> &Stamper {
@@ -189,7 +194,10 @@ impl TaskCollector {
     fn named_target(&self, name: &str) -> Rc<TargetTopic> {
         let cached_target = self.dynamic_topics.borrow().get(name).cloned();
         cached_target.unwrap_or_else(|| {
-            let target = Rc::new(TargetTopic::new(name.into(), self.task.partition));
+            let target = Rc::new(TargetTopic {
+                is_output: true,
+                ..TargetTopic::new(name.into(), self.task.partition)
+            });
             self.dynamic_topics.borrow_mut().insert(name.into(), target.clone());
             target
         })
@@ -207,8 +215,41 @@ impl TaskCollector {
                     format!("the task has no sink number {}", index.0).into(),
                 )),
             },
-            SinkTopic::Dynamic(name) => f(&self.named_target(name)).map_err(collector_error),
+            SinkTopic::Dynamic(name) => {
+                let target = self.named_target(name);
+                if target.resolved.get().is_none() && !self.output.is_for_dead_letters(name) {
+                    self.output.chosen_topics.borrow_mut().insert(target.name.clone());
+                }
+                f(&target).map_err(|error| self.chosen_topic_failed(name, error))
+            }
         }
+    }
+
+    #[cold]
+    fn chosen_topic_failed(&self, name: &str, error: ClusterError) -> CollectorError {
+        if !is_unwritable(&error) || self.output.error().is_some() {
+            return collector_error(error);
+        }
+        // Records can choose any number of such names.
+        self.dynamic_topics.borrow_mut().remove(name);
+        self.output.chosen_topics.borrow_mut().remove(name);
+        CollectorError::unwritable(error)
+    }
+
+    /// Sends a record to the topic of a sink.
+    #[inline]
+    fn send_result(
+        &self,
+        (target, topic): (&TargetTopic, &ResolvedTopic),
+        record: &ProducerRecord<'_>,
+        latest_time: i64,
+    ) -> Result<(), ClusterError> {
+        if self.wall_ms().saturating_sub(latest_time) > topic.usual.retention_ms && target.is_output {
+            // A record that the topic rejects is for the handler.
+            self.output.check_content(&target.name, &topic.usual, record)?;
+            self.output.check_retention(&target.name, latest_time)?;
+        }
+        self.output.check_and_send(&target.name, &topic.usual, record)
     }
 }
 
@@ -248,6 +289,7 @@ impl Collector for TaskCollector {
                 timestamp: Some(record.timestamp),
                 headers: Some(record.headers).filter(|h| !h.is_empty()),
             };
+            let latest_time = record.timestamp.max(record.stream_time);
             // In a version, which is ordered, only the records of repartition topics have a stamp.
             match (&stamped, &mut *self.withholding.borrow_mut()) {
                 (None, Some(withholding)) if withholding.applies_to(&target.name, self.stamper.current()) => {
@@ -256,10 +298,10 @@ impl Collector for TaskCollector {
                     return withholding.send(self, self.task.partition, (&target.name, partition), &record);
                 }
                 (None, Some(withholding)) => {
-                    self.output.send_to_sink(&target.name, &outgoing)?;
+                    self.send_result((target, &topic), &outgoing, latest_time)?;
                     withholding.keep_row(self, (&target.name, partition), &record)?;
                 }
-                _ => self.output.send_to_sink(&target.name, &outgoing)?,
+                _ => self.send_result((target, &topic), &outgoing, latest_time)?,
             }
             if let Some((writer, _)) = &stamped {
                 writer.count_sent(self.stamper.current(), outgoing.payload_bytes());
@@ -315,7 +357,7 @@ impl Collector for TaskCollector {
 }
 
 impl TaskCollector {
-    /// Enables three features: counting writes to repartition topics (`input/interleave.rs`), protecting changelog records
+    /// Enables three features: counting writes to repartition topics (`input/interleave.rs`), protecting results and changelog records
     /// from retention (`retention.rs`) and, under at-least-once, holding the records of changelogs that have a rank.
     pub fn for_backlogs(mut self, topology: &Topology) -> Self {
         for sink in &mut self.sinks {
@@ -326,6 +368,10 @@ impl TaskCollector {
             .subtopologies()
             .iter()
             .filter(|subtopology| subtopology.id == self.task.subtopology);
+        let sinks = subtopologies.clone().flat_map(|subtopology| &subtopology.sinks);
+        for (target, topic) in self.sinks.iter_mut().zip(sinks) {
+            target.is_output = !matches!(topic, TopicRef::Internal(_));
+        }
         let stores: Vec<_> = subtopologies.flat_map(|subtopology| &subtopology.stores).collect();
         for (target, store) in self.changelogs.iter_mut().zip(&stores) {
             if let Some(target) = target {
@@ -404,14 +450,14 @@ impl TaskCollector {
         timestamp: Option<i64>,
         headers: Option<&'a Headers>,
     ) -> Result<ProducerRecord<'a>, StateError> {
-        let previously_resolved = target.resolved.get();
+        let previously_resolved = target.resolved.get().map(|topic| topic.generation);
         let topic = self.output.resolve(&target.resolved, &target.name);
         let topic = topic.map_err(|e| log_error(&target.name, e))?;
-        if previously_resolved != Some(topic) {
+        if previously_resolved != Some(topic.generation) {
             self.output
                 .register_changelog(topic, self.task.partition, self.task, store);
         }
-        Ok(ProducerRecord {
+        let record = ProducerRecord {
             topic: topic.handle,
             // A changelog has one partition per task, regardless of the key.
             partition: self.task.partition,
@@ -419,7 +465,9 @@ impl TaskCollector {
             value,
             timestamp,
             headers: headers.filter(|h| !h.is_empty()),
-        })
+        };
+        let checked = self.output.check_content(&target.name, &topic.usual, &record);
+        checked.map(|()| record).map_err(|e| log_error(&target.name, e))
     }
 }
 

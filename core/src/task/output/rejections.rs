@@ -1,4 +1,4 @@
-//! Remembers records that brokers rejected, to recognise them when their input is reprocessed.
+//! Remembers records that brokers rejected although no rule of their topic (`known_rules.rs`) has foreseen it.
 //!
 //! A broker rejects a record long after it was sent, which fails the transaction. Everything since the last commit is
 //! then rolled back and reprocessed. This time the record is rejected synchronously inside the topology, where the
@@ -137,9 +137,11 @@ impl Rejections {
         Verdict::Refused(error.at(TopicPartition::new(topic.clone(), record.partition)))
     }
 
-    /// Clears a suspect record that the broker accepted when it was sent alone.
+    /// Clears a suspect record that the broker has accepted alone, or that a rule has refused.
     pub(super) fn clear_suspect(&self, topic: &Arc<str>, record: &ProducerRecord<'_>) {
-        self.known.borrow_mut().records.remove(&key(topic, record));
+        if !self.is_empty() {
+            self.known.borrow_mut().records.remove(&key(topic, record));
+        }
     }
 
     pub(super) fn aborted(&self) {

@@ -130,6 +130,11 @@ impl Task {
         (self.inputs.get_mut(index)).map_or(Ok(()), |input| input.truncated(end, &self.ops.graph, &mut self.logs))
     }
 
+    /// Makes the task open again from its committed offsets.
+    pub fn request_reopening(&mut self) {
+        self.logs.wants_reopening = true;
+    }
+
     /// Handles a position outside the log.
     ///
     /// `bounds` is the log's start and end offset, or `None` if the consumer does not know them. `has_state` is true if

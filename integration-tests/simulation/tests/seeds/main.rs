@@ -10,6 +10,7 @@
 
 mod extended;
 mod later_operators;
+mod topic_rules;
 
 use std::ops::Range;
 use std::sync::OnceLock;

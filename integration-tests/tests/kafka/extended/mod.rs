@@ -28,5 +28,6 @@ mod service_upgrade;
 mod sqlite_windows;
 mod tool_acls;
 mod topic_policies;
+mod topic_rules;
 mod warm_start;
 mod web_ui;

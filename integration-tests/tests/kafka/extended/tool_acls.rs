@@ -21,7 +21,7 @@ use millstream_integration_tests::kafka::{Access, KafkaServer, Security, ServerC
 use crate::support::{TIMEOUT, command, until};
 
 /// Resource type, name and operations. A name that ends with `-` is a prefix.
-type Acl = (&'static str, &'static str, &'static [&'static str]);
+pub(super) type Acl = (&'static str, &'static str, &'static [&'static str]);
 
 /// The ACLs of each user. The application is `shop`, and the versions of the service are `fraud-1` and `fraud-2`.
 const USERS: [(&str, &[Acl]); 12] = [
@@ -124,13 +124,22 @@ const VERSIONS_1: Acl = ("topic", "fraud-1-millstream-versions", &["READ", "WRIT
 const VERSIONS_2: Acl = ("topic", "fraud-2-millstream-versions", &["READ", "WRITE"]);
 
 /// Grants all ACLs with one CreateAcls request. Kafka's tool would start a JVM for each resource.
-fn create_acls(server: &KafkaServer) {
+pub(super) fn create_acls(server: &KafkaServer, users: &[(&str, &[Acl])]) {
     let mut creations = Vec::new();
-    for (user, acls) in USERS {
-        for (kind, name, operations) in acls {
+    for (user, acls) in users {
+        for (kind, name, operations) in *acls {
             let code = |names: &[&str], name| names.iter().position(|known| *known == name).unwrap() as i8;
             let kind = 2 + code(&["topic", "group", "", "transactional-id"], *kind);
-            let all = ["READ", "WRITE", "", "DELETE", "", "DESCRIBE", "", "DESCRIBE_CONFIGS"];
+            let all = [
+                "READ",
+                "WRITE",
+                "CREATE",
+                "DELETE",
+                "",
+                "DESCRIBE",
+                "",
+                "DESCRIBE_CONFIGS",
+            ];
             creations.extend(operations.iter().map(|operation| {
                 AclCreation::default()
                     .with_resource_type(kind)
@@ -184,7 +193,7 @@ impl Site {
         let config = security.secure(ServerConfig::new(1));
         let server = KafkaServer::start_with(&config.property("listener.name.secure.plain.sasl.jaas.config", login));
         let server = server.unwrap();
-        create_acls(&server);
+        create_acls(&server, &USERS);
         let cluster = KafkaCluster::connect(server.bootstrap(), &[]).unwrap();
         cluster
             .create_topics(&["orders", "returns", "totals", "scores", "failed"], 1)

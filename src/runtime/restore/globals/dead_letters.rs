@@ -23,7 +23,7 @@ use crate::{
     },
     dsl::internal::{Collector, CollectorError, OutgoingRecord, SinkTopic, send_dead_letter},
     metrics::counters::add,
-    task::{Output, SizeLimits, TaskCollector, order::Stamper},
+    task::{Output, TaskCollector, order::Stamper},
 };
 
 pub(super) struct DeadLetters {
@@ -101,8 +101,8 @@ pub(super) fn connect(
         std::thread::sleep(Duration::from_millis(1));
         !stop.is_kill_requested()
     });
-    let limits = SizeLimits::new(Box::new(|_| None), None);
-    let output = Rc::new(b.with_dead_letter_topics(Output::new(producer, is_transactional, wait, limits)?));
+    let rules = b.known_rules(&factory.client_id);
+    let output = Rc::new(b.with_dead_letter_topics(Output::new(producer, is_transactional, wait, rules)?));
     let task = TaskId::new(0, 0);
     let collector = TaskCollector::new(output.clone(), task, Vec::new(), Vec::new(), Stamper::default());
     Ok((output, collector))

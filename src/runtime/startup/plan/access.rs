@@ -1,16 +1,22 @@
-//! The ACLs that an application needs, for the dry run.
+//! The ACLs that an application needs, for the dry run and for authorization errors.
 
 use std::fmt;
 
 use serde::Serialize;
 
-use super::{Context, Plan, output_topics};
+use super::output_topics;
 use crate::{
+    config::StreamsConfig,
     dsl::{
         engine::TopicRef,
         internal::{IntoOrdered, manifest::progress_topic},
+        topology::Topology,
     },
-    runtime::shared::topology::{backup_group, external_names},
+    runtime::{
+        connectors::ConnectorSetup,
+        shared::topology::{backup_group, external_names},
+        startup::version::Registration,
+    },
 };
 
 #[derive(Clone, Debug, Serialize)]
@@ -53,12 +59,28 @@ impl Acls {
     }
 }
 
-pub(super) fn acls(cx: Context<'_>, plan: &Plan) -> Vec<Acl> {
+/// What the ACLs of an application depend on.
+#[derive(Clone, Copy)]
+pub(in crate::runtime::startup) struct Access<'a> {
+    pub(in crate::runtime::startup) topology: &'a Topology,
+    pub(in crate::runtime::startup) config: &'a StreamsConfig,
+    pub(in crate::runtime::startup) connectors: &'a ConnectorSetup,
+    pub(in crate::runtime::startup) version: Option<&'a Registration>,
+    pub(in crate::runtime::startup) has_internal_topics: bool,
+}
+
+impl fmt::Display for Access<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&Vec::from_iter(acls(*self).iter().map(Acl::to_string)).join("; "))
+    }
+}
+
+pub(super) fn acls(cx: Access<'_>) -> Vec<Acl> {
     let (config, id, mut acls) = (cx.config, &cx.config.application_id, Acls::default());
     let prefix = format!("{id}-");
     acls.require(GROUP, id, "READ", "membership and committed offsets");
     add_external_topics(cx, &mut acls);
-    if !plan.topics.is_empty() {
+    if cx.has_internal_topics {
         acls.require(TOPICS, &prefix, "READ WRITE DELETE DESCRIBE_CONFIGS", "internal topics");
         acls.offer(
             TOPICS,
@@ -107,7 +129,7 @@ pub(super) fn acls(cx: Context<'_>, plan: &Plan) -> Vec<Acl> {
     acls.0
 }
 
-fn add_external_topics(cx: Context<'_>, acls: &mut Acls) {
+fn add_external_topics(cx: Access<'_>, acls: &mut Acls) {
     let sources = || cx.topology.subtopologies().iter().flat_map(|part| &part.sources);
     let globals = cx.topology.global_stores().iter();
     let mut inputs = external_names(sources()).into_set();

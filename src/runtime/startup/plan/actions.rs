@@ -53,6 +53,10 @@ pub(in crate::runtime::startup) enum Action {
     },
     /// Producers request no automatic topic creation, because it would recreate a deleted changelog without compaction.
     RequestOutputTopics(Vec<String>),
+    /// Like `RequestOutputTopics`, but fails if one stays missing. Otherwise the first bad record would stop the instance.
+    RequireDeadLetterTopics(Vec<String>),
+    /// Fails unless the settings of these topics can be read, as far as they exist by now.
+    RequireSettings(Vec<String>),
     LoadHistory(String),
 }
 
@@ -63,6 +67,8 @@ impl Action {
             Self::CreateTopics(_)
             | Self::CreateConnectorTopics
             | Self::RequestOutputTopics(_)
+            | Self::RequireDeadLetterTopics(_)
+            | Self::RequireSettings(_)
             | Self::CommitStartOffset(_) => return None,
             Self::RepairTopics { changes, .. } => format!("try to set {}", changes.join("; ")),
             Self::ConfigureGroup(settings) => format!("configure the group with {}", format_settings(settings)),

@@ -14,6 +14,9 @@ mod review;
 mod risks;
 mod topics;
 
+pub(super) use access::Access;
+
+use crate::dsl::internal::IntoOrdered;
 use std::{
     collections::{BTreeMap, BTreeSet},
     time::Duration,
@@ -161,6 +164,10 @@ pub(super) fn plan(cx: Context<'_>) -> Known<Plan> {
     keys::check_placement(cx, placement, unconvertible, &mut plan);
     plan.actions
         .push(Action::RequestOutputTopics(output_topics(cx.topology)));
+    let dead_letters = dead_letter_topics(cx);
+    if !dead_letters.is_empty() {
+        plan.actions.insert(0, Action::RequireDeadLetterTopics(dead_letters));
+    }
     for (topic, verdict) in histories {
         plan.rejections.extend(verdict.clone().err());
         plan.actions.push(Action::LoadHistory(topic.clone()));
@@ -235,6 +242,14 @@ fn output_topics(topology: &Topology) -> Vec<String> {
     topics.sort();
     topics.dedup();
     topics
+}
+
+fn dead_letter_topics(cx: Context<'_>) -> Vec<String> {
+    let of_sources = cx.topology.plan().dead_letter_topics().into_iter();
+    let all = of_sources
+        .map(|(topic, _)| topic)
+        .chain(cx.config.handlers.dead_letter_topic.clone());
+    Vec::from_iter(all.map(|topic| topic.to_string()).into_set())
 }
 
 fn changed(message: impl Into<String>) -> Error {

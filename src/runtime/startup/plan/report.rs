@@ -103,7 +103,14 @@ impl DeploymentPlan {
             let message = "the cluster cannot describe the application's group, so no change can be checked";
             plan.rejections.push(Error::new(ErrorKind::UnsupportedBroker, message));
         }
-        let (topics, acls) = (internal_topics(cx, &plan), acls(cx, &plan));
+        let access = super::Access {
+            topology: cx.topology,
+            config: cx.config,
+            connectors: cx.connectors,
+            version: cx.version,
+            has_internal_topics: !plan.topics.is_empty(),
+        };
+        let (topics, acls) = (internal_topics(cx, &plan), acls(access));
         let missing = missing_topics(cx, &plan, &topics)?;
         let stores = cx
             .topology
@@ -222,7 +229,12 @@ fn missing_topics(cx: Context<'_>, plan: &Plan, internal: &[(Topic, bool)]) -> K
     let mut topics = missing
         .map(|(topic, _)| (topic.name().clone(), partitions(topic)))
         .into_map();
-    let external = [cx.connectors.topics(), super::output_topics(cx.topology)].concat();
+    let external = [
+        cx.connectors.topics(),
+        super::output_topics(cx.topology),
+        super::dead_letter_topics(cx),
+    ]
+    .concat();
     cx.facts.require_bounds(&external)?;
     for topic in external {
         if !cx.facts.exists(&topic)? {

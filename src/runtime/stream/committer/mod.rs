@@ -181,9 +181,7 @@ impl Committer {
             add(&self.cx.metrics.forced_commits, 1);
             return true;
         }
-        // One rejected record is often followed by others, and each abort would repeat the work on all earlier ones.
-        let is_early = commits_early || self.output.is_retrying();
-        has_uncommitted_work && (is_early || tasks.is_commit_requested() || now.elapsed >= self.next_commit)
+        has_uncommitted_work && (commits_early || tasks.is_commit_requested() || now.elapsed >= self.next_commit)
     }
 
     /// Sends held changelog records while the thread is idle. Under at-least-once, a changelog record is held until the

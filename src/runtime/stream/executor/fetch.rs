@@ -134,6 +134,10 @@ fn handle_offset_out_of_range(
         && bounds.is_none_or(|(first, end)| !(first..=end).contains(&position))
     {
         let first = bounds.map(|(first, _)| first).filter(|first| position < *first);
+        if first.is_some() && cx.completeness.needs_committed_offset(&partition.topic) {
+            task.request_reopening();
+            return Ok(());
+        }
         cx.completeness.check_skip(partition, || Ok(first))?;
         task.out_of_range(input, bounds, has_state(&cx.topology))?;
         if let Some(source) = task.source_of(input).filter(|_| !task.logs().wants_reopening) {

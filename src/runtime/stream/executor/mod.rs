@@ -95,7 +95,6 @@ impl TaskExecutor {
 
     fn begin_round(&mut self, manager: &mut TaskManager, now: Now, allows_sleep: bool) {
         self.output.wall_ms.set(now.wall_ms);
-        manager.bypass_caches_during_retry();
         for task in manager.running_mut() {
             if !allows_sleep || !task.is_asleep() {
                 task.wake(now.elapsed);

@@ -59,7 +59,6 @@ pub(super) struct TaskManager {
     standby_tasks: TaskLists,
     /// The number of active tasks that share the caches, as of the last assignment or revocation.
     stateful_tasks: usize,
-    bypasses_caches: bool,
     offset_fetch: opening::OffsetFetch,
     starts: starts::StartOffsets,
     expiry: expiry::OffsetExpiry,
@@ -92,7 +91,6 @@ impl TaskManager {
             link,
             standby_tasks: TaskLists::default(),
             stateful_tasks: 0,
-            bypasses_caches: false,
             offset_fetch: None,
             starts: starts::StartOffsets::default(),
             expiry: expiry::OffsetExpiry::new(&cx, now),
@@ -248,19 +246,8 @@ impl TaskManager {
         let has_globals = !self.cx.topology.global_stores().is_empty();
         self.stateful_tasks = self.count_tasks(self.slots.keys(), |part| has_globals || !part.stores.is_empty());
         let (cache_bytes, row_bytes) = self.memory_per_task();
-        let cache_bytes = if self.bypasses_caches { 0 } else { cache_bytes };
         for task in self.slots.values().filter_map(Slot::running) {
             task.graph().state().share_memory(cache_bytes, row_bytes);
-        }
-    }
-
-    /// Makes the record caches forward every update while rejected records are expected. Which updates a cache omits
-    /// depends on timing, so the retry might otherwise never produce the same record.
-    pub(super) fn bypass_caches_during_retry(&mut self) {
-        let is_retrying = self.output.is_retrying();
-        // Repeat this during the retry, because a restarted task opens with the usual budget.
-        if std::mem::replace(&mut self.bypasses_caches, is_retrying) || is_retrying {
-            self.redistribute_memory();
         }
     }
 

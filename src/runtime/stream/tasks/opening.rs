@@ -320,6 +320,7 @@ fn graph_options<'a>(part: GraphPart<'a>, cx: &'a ThreadContext) -> GraphOptions
 }
 
 fn apply_settings(task: &mut Task, cx: &ThreadContext, now: Now) -> Result<()> {
+    cx.state.watch_task(cx.index, task.graph().call_place(), &cx.topology);
     let waker = cx.waker.clone();
     task.start_calls(
         &cx.calls,

@@ -3,6 +3,7 @@
 //! [`Output`] keeps the state that must outlive a producer: whether a transaction is open, the first fatal error (after
 //! which no record is accepted), and the acknowledged changelog positions.
 
+mod checks;
 mod overlap;
 
 use std::{
@@ -12,21 +13,17 @@ use std::{
     time::Duration,
 };
 
-use rustc_hash::FxHashMap;
+use rustc_hash::{FxHashMap, FxHashSet};
 
-use super::{
-    KnownCounts, SizeLimits,
-    rejections::{Rejections, Verdict},
-};
+use super::{KnownCounts, KnownRules, known_rules::Usual, rejections::Rejections};
 use crate::{
     cluster::{
         ClusterError, ErrorClass, OffsetToCommit, Result, TaskId,
         internal::{
-            GroupIdentity, Producer, ProducerRecord, Sent, Step, TopicHandle,
-            codes::{INVALID_TIMESTAMP, MESSAGE_TOO_LARGE},
+            GroupIdentity, Producer, ProducerRecord, Sent, Step, TopicHandle, codes::TOPIC_AUTHORIZATION_FAILED,
         },
     },
-    state::internal::{Admission, StoreIndex},
+    state::internal::StoreIndex,
 };
 
 /// The maximum number of 1 ms waits for the response to a record that is sent alone.
@@ -38,11 +35,13 @@ pub type ProducerFactory = Box<dyn FnMut() -> Result<Box<dyn Producer>>>;
 /// A topic handle that is valid for the current producer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct ResolvedTopic {
+    pub(super) generation: u32,
     producer_generation: u32,
     /// The version of [`KnownCounts`] that `partitions` reflects.
     counts_generation: u32,
     pub(super) handle: TopicHandle,
     pub(super) partitions: i32,
+    pub(super) usual: Usual,
 }
 
 /// The producer of a thread.
@@ -57,6 +56,8 @@ pub struct Output {
     next_release_at: Cell<Duration>,
     /// Incremented for each new producer, which invalidates topic handles.
     producer_generation: Cell<u32>,
+    /// Incremented for each new producer, and whenever the rules of a topic change.
+    generation: Cell<u32>,
     in_transaction: Cell<bool>,
     error: RefCell<Option<ClusterError>>,
     changelogs: RefCell<FxHashMap<(TopicHandle, i32), (TaskId, StoreIndex)>>,
@@ -68,7 +69,9 @@ pub struct Output {
     dead_letter_topics: Vec<Arc<str>>,
     dead_letters: Cell<u64>,
     rejections: Rejections,
-    limits: RefCell<SizeLimits>,
+    rules: RefCell<KnownRules>,
+    /// The topics that records have chosen, unless they are for dead letters.
+    pub(super) chosen_topics: RefCell<FxHashSet<Arc<str>>>,
     counts: Arc<KnownCounts>,
     /// Counts the records that this thread wrote to a repartition topic and has not consumed yet. The key is the full
     /// topic name. Only topics whose reading tasks wait for such records have an entry (`input/interleave.rs`).
@@ -77,6 +80,8 @@ pub struct Output {
     pub wall_ms: Cell<i64>,
     /// Whether the last records were rejected with `INVALID_TIMESTAMP`.
     invalid_timestamp: Cell<bool>,
+    /// Whether a rule has refused a timestamp since the last commit.
+    has_refused_timestamp: Cell<bool>,
     /// Whether a rejection has failed the work since the last commit, and a retry can help.
     is_abort_by_rejection: Cell<bool>,
     overlap: overlap::Overlap,
@@ -87,7 +92,7 @@ impl Output {
         factory: ProducerFactory,
         exactly_once: bool,
         wait_for_room: Box<dyn FnMut() -> bool>,
-        limits: SizeLimits,
+        rules: KnownRules,
     ) -> Result<Self> {
         let output = Self {
             producer: RefCell::new(None),
@@ -107,7 +112,10 @@ impl Output {
             dead_letter_topics: Vec::new(),
             dead_letters: Cell::new(0),
             rejections: Rejections::default(),
-            limits: RefCell::new(limits),
+            rules: RefCell::new(rules),
+            chosen_topics: RefCell::default(),
+            generation: Cell::new(0),
+            has_refused_timestamp: Cell::new(false),
             counts: Arc::default(),
             written: FxHashMap::default(),
             wall_ms: Cell::new(0),
@@ -134,6 +142,7 @@ impl Output {
         *self.producer.borrow_mut() = None;
         self.producer_generation
             .set(self.producer_generation.get().wrapping_add(1));
+        self.generation.update(|generation| generation.wrapping_add(1));
         self.in_transaction.set(false);
         self.changelogs.borrow_mut().clear();
         self.handles.take();
@@ -152,59 +161,65 @@ impl Output {
     }
 
     #[inline]
-    pub(super) fn resolve(&self, cache: &Cell<Option<ResolvedTopic>>, name: &str) -> Result<ResolvedTopic> {
-        let current = (self.producer_generation.get(), self.counts.counts_generation());
+    pub(super) fn resolve(&self, cache: &Cell<Option<ResolvedTopic>>, name: &Arc<str>) -> Result<ResolvedTopic> {
+        let current = (self.generation.get(), self.counts.counts_generation());
         match cache.get() {
-            Some(resolved) if (resolved.producer_generation, resolved.counts_generation) == current => Ok(resolved),
+            Some(resolved) if (resolved.generation, resolved.counts_generation) == current => Ok(resolved),
             _ => self.resolve_uncached(cache, name),
         }
     }
 
     #[cold]
-    fn resolve_uncached(&self, cache: &Cell<Option<ResolvedTopic>>, name: &str) -> Result<ResolvedTopic> {
+    fn resolve_uncached(&self, cache: &Cell<Option<ResolvedTopic>>, name: &Arc<str>) -> Result<ResolvedTopic> {
         let (producer_generation, counts_generation) =
             (self.producer_generation.get(), self.counts.counts_generation());
-        if let Some(mut resolved) = cache.get().filter(|r| r.producer_generation == producer_generation) {
-            resolved.counts_generation = counts_generation;
-            return Ok(self.refresh_partition_count(cache, name, resolved));
-        }
-        let lookup_result = self.with_producer(|p| {
-            self.limits.borrow().prepare(name, p);
-            let handle = p.topic(name)?;
-            Ok(ResolvedTopic {
-                producer_generation,
-                counts_generation,
-                handle,
-                partitions: p.partition_count(handle)?,
-            })
-        });
-        // A record cannot be suspended in the middle of the topology, so a failed lookup aborts and reprocesses
-        // everything since the last commit.
-        let resolved = self.track_error(lookup_result.map_err(|e| match e.class {
-            ErrorClass::Retry | ErrorClass::Unknown => e.of_class(ErrorClass::AbortTransaction),
-            _ => e,
-        }))?;
+        let (handle, partitions) = match cache.get().filter(|r| r.producer_generation == producer_generation) {
+            Some(known) if known.counts_generation == counts_generation => (known.handle, known.partitions),
+            Some(known) => (known.handle, self.refreshed_partition_count(name, known)),
+            None => self.look_up(name)?,
+        };
+        self.counts.set_count(name, partitions);
+        let resolved = ResolvedTopic {
+            usual: self.with_rules(|rules, now_ms, producer| Ok(rules.usual(name, now_ms, producer)))?,
+            generation: self.generation.get(),
+            producer_generation,
+            counts_generation,
+            handle,
+            partitions,
+        };
         cache.set(Some(resolved));
-        self.handles.borrow_mut().insert(name.to_owned(), resolved.handle);
-        self.counts.set_count(name, resolved.partitions);
         Ok(resolved)
+    }
+
+    /// Returns the handle and the partition count of a topic.
+    fn look_up(&self, name: &str) -> Result<(TopicHandle, i32)> {
+        let found = self.with_rules(|rules, _, producer| {
+            rules.prepare(name, producer)?;
+            let handle = producer.topic(name)?;
+            Ok((handle, producer.partition_count(handle)?))
+        });
+        let (handle, partitions) = found.map_err(|error| match error.class {
+            // The producer remains usable, and the sink decides what that means for its record.
+            _ if is_unwritable(&error) && self.chosen_topics.borrow().contains(name) => {
+                error.of_class(ErrorClass::Fatal)
+            }
+            // A record cannot be suspended in the middle of the topology, so a failed lookup aborts and reprocesses
+            // everything since the last commit.
+            ErrorClass::Retry | ErrorClass::Unknown => self.record_error(error.of_class(ErrorClass::AbortTransaction)),
+            _ => self.record_error(error),
+        })?;
+        self.handles.borrow_mut().insert(name.to_owned(), handle);
+        Ok((handle, partitions))
     }
 
     /// Refreshes the partition count after some topic has grown. On failure, the old count is kept until the next
     /// refresh.
-    fn refresh_partition_count(
-        &self,
-        cache: &Cell<Option<ResolvedTopic>>,
-        name: &str,
-        mut resolved: ResolvedTopic,
-    ) -> ResolvedTopic {
-        match self.with_producer(|p| p.partition_count_now(resolved.handle)) {
-            Ok(partitions) => resolved.partitions = partitions,
-            Err(error) => tracing::debug!(topic = name, %error, "could not fetch the partition count; retrying later"),
-        }
-        self.counts.set_count(name, resolved.partitions);
-        cache.set(Some(resolved));
-        resolved
+    fn refreshed_partition_count(&self, name: &str, known: ResolvedTopic) -> i32 {
+        let count = self.with_producer(|p| p.partition_count_now(known.handle));
+        count.unwrap_or_else(|error| {
+            tracing::debug!(topic = name, %error, "could not fetch the partition count; retrying later");
+            known.partitions
+        })
     }
 
     /// Registers a topic partition as the changelog of a store.
@@ -212,48 +227,6 @@ impl Output {
         self.changelogs
             .borrow_mut()
             .insert((topic.handle, partition), (task, store));
-    }
-
-    /// Like [`send`](Self::send), but for a record whose [size](Self::check_size_or_probe) has not been checked yet.
-    pub(super) fn send_to_sink(&self, topic: &Arc<str>, record: &ProducerRecord<'_>) -> Result<()> {
-        let is_large = record.payload_bytes() > Admission::UNCHECKED_BYTES;
-        if is_large && self.limits.borrow_mut().applies_to_sink(topic) && self.check_size_or_probe(topic, record)? {
-            return Ok(());
-        }
-        self.send(topic, record)
-    }
-
-    /// See [`SizeLimits::add_copies`].
-    pub(super) fn add_copies(&self, topic: Arc<str>, original: Option<Arc<str>>) {
-        self.limits.borrow_mut().add_copies(topic, original);
-    }
-
-    /// Fails with `Refused` if the record is known to be too large. Sends nothing.
-    pub(super) fn check_size(&self, topic: &Arc<str>, record: &ProducerRecord<'_>) -> Result<()> {
-        if record.payload_bytes() > Admission::UNCHECKED_BYTES {
-            self.with_producer(|p| self.limits.borrow_mut().check(topic, record, p))?;
-        }
-        Ok(())
-    }
-
-    /// Fails with `Refused` if the record is too large. Returns true if the record was sent as a *probe*: alone, to
-    /// test whether the broker accepts its size. The caller must then not send it again.
-    pub(super) fn check_size_or_probe(&self, topic: &Arc<str>, record: &ProducerRecord<'_>) -> Result<bool> {
-        if !self.rejections.is_empty()
-            && let Verdict::Refused(error) = self.rejections.look_up(topic, record)
-        {
-            return Err(error);
-        }
-        let Some(size) = self.with_producer(|p| self.limits.borrow_mut().check(topic, record, p))? else {
-            return Ok(false);
-        };
-        self.await_commit()?;
-        self.ensure_begun()?;
-        self.await_acknowledgements()?;
-        self.limits.borrow_mut().begin_probe(size);
-        let sent = self.enqueue(record).and_then(|()| self.await_acknowledgements());
-        self.limits.borrow_mut().end_probe(topic, sent.is_ok());
-        sent.map(|()| true)
     }
 
     /// Sends a record. An error of class `Refused` affects only this record.
@@ -267,27 +240,6 @@ impl Output {
         }
         self.ensure_begun()?;
         self.enqueue(record)
-    }
-
-    /// Fails if the record was rejected before. Returns whether it was in a rejected batch, and has now been sent alone.
-    #[cold]
-    fn send_if_suspect(&self, topic: &Arc<str>, record: &ProducerRecord<'_>) -> Result<bool> {
-        if let Some(error) = self.error() {
-            return Err(error);
-        }
-        match self.rejections.look_up(topic, record) {
-            Verdict::NotRejected => Ok(false),
-            Verdict::Refused(error) => Err(error),
-            Verdict::Suspect => {
-                self.await_commit()?;
-                self.ensure_begun()?;
-                self.await_acknowledgements()?;
-                self.enqueue(record)?;
-                self.await_acknowledgements()?;
-                self.rejections.clear_suspect(topic, record);
-                Ok(true)
-            }
-        }
     }
 
     fn poll_producer_flush(&self) -> Result<Step<()>> {
@@ -344,44 +296,9 @@ impl Output {
         if matches!(error.class, ErrorClass::Retry | ErrorClass::Refused) {
             return error;
         }
-        let rejected = self.with_producer(|p| Ok(p.take_refused())).unwrap_or_default();
-        if let Some(first) = rejected.first() {
-            self.invalid_timestamp.set(error.code == INVALID_TIMESTAMP);
-            let is_too_large = error.code == MESSAGE_TOO_LARGE;
-            if is_too_large && self.limits.borrow_mut().record_too_large(&first.partition.topic)
-                || self.rejections.remember(rejected)
-            {
-                tracing::warn!(%error, "records were rejected; reprocessing their input to call the production handler");
-                self.is_abort_by_rejection.set(true);
-                error.class = ErrorClass::AbortTransaction;
-            } else {
-                error.message += "; the rejected output differs each time that its input is processed, so the production \
-                                  handler cannot skip it: correct or filter out such records";
-                error.class = ErrorClass::Fatal;
-            }
-        }
+        self.classify_rejection(&mut error);
         self.error.borrow_mut().get_or_insert_with(|| error.clone());
         error
-    }
-
-    /// Returns whether the broker has rejected a record's timestamp since the last commit.
-    pub fn has_rejected_timestamp(&self) -> bool {
-        self.invalid_timestamp.get() && self.rejections.has_refused()
-    }
-
-    /// Returns whether rejected records are expected to recur soon.
-    pub fn is_retrying(&self) -> bool {
-        self.rejections.is_retrying()
-    }
-
-    /// Returns whether a rejection has caused the last abort. `rejections.rs` limits the number of such aborts.
-    pub fn take_rejection_abort(&self) -> bool {
-        self.is_abort_by_rejection.take()
-    }
-
-    /// Call this after each successful commit.
-    pub fn committed(&self, now: Duration, are_all_tasks_running: bool) {
-        self.rejections.committed(now, are_all_tasks_running);
     }
 
     /// Returns the error that made the producer unusable, if any.
@@ -423,8 +340,7 @@ impl Output {
     /// Returns whether tasks may add to `released_changes` between commits. It returns true at most every 250 ms,
     /// because sending those records requires a producer flush, and frequent flushes make batches small.
     pub fn accepts_changes(&self, now: Duration) -> bool {
-        let is_due =
-            now >= self.next_release_at.get() && self.released_changes.borrow().is_empty() && !self.is_retrying();
+        let is_due = now >= self.next_release_at.get() && self.released_changes.borrow().is_empty();
         if is_due {
             self.next_release_at.set(now + Duration::from_millis(250));
         }
@@ -456,11 +372,11 @@ impl Output {
             return Err(error);
         }
         let step = self.poll_producer_flush()?;
-        if matches!(step, Step::Done(())) && !self.exactly_once {
-            if super::held_changes::send_next(&self.released_changes, |topic, record| self.send(topic, record))? {
-                return self.poll_flush();
-            }
-            self.limits.borrow_mut().committed();
+        if matches!(step, Step::Done(()))
+            && !self.exactly_once
+            && super::held_changes::send_next(&self.released_changes, |topic, record| self.send(topic, record))?
+        {
+            return self.poll_flush();
         }
         Ok(step)
     }
@@ -471,7 +387,6 @@ impl Output {
         }
         let step = self.track_error(self.with_producer(|p| p.poll_commit(offsets, identity)))?;
         if matches!(step, Step::Done(())) {
-            self.limits.borrow_mut().committed();
             self.in_transaction.set(false);
         }
         Ok(step)
@@ -533,17 +448,18 @@ impl Output {
         self.released_changes.take();
     }
 
-    /// Adds a topic whose records are dead letters: they are counted, and their size is always checked.
+    /// Adds a topic whose records are dead letters: they are counted.
     pub fn with_dead_letter_topic(mut self, topic: Option<Arc<str>>) -> Self {
-        if let Some(topic) = topic {
-            self.limits.get_mut().always_check(topic.clone());
-            self.dead_letter_topics.push(topic);
-        }
+        self.dead_letter_topics.extend(topic);
         self
     }
 
+    pub(super) fn is_for_dead_letters(&self, topic: &str) -> bool {
+        self.dead_letter_topics.iter().any(|known| **known == *topic)
+    }
+
     pub(super) fn count_if_dead_letter(&self, topic: &str) {
-        if self.dead_letter_topics.iter().any(|known| **known == *topic) {
+        if self.is_for_dead_letters(topic) {
             self.dead_letters.set(self.dead_letters.get() + 1);
         }
     }
@@ -557,6 +473,11 @@ impl Output {
     pub fn records_sent(&self) -> u64 {
         self.sent_count.get()
     }
+}
+
+/// Whether the topic is missing or forbidden.
+pub(super) fn is_unwritable(error: &ClusterError) -> bool {
+    error.class != ErrorClass::Refused && (error.is_unknown_topic() || error.code == TOPIC_AUTHORIZATION_FAILED)
 }
 
 fn abort_error(why: &str) -> ClusterError {

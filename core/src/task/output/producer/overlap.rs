@@ -74,10 +74,10 @@ impl Output {
         self.overlap.commit.set(Some((offsets.to_vec(), identity.clone())));
     }
 
-    /// Returns whether records may be held. Returns false after a broker has rejected an output record. The
-    /// transaction was then aborted and its input is being reprocessed, in transactions that should stay small.
+    /// Returns whether records may be held. Returns false while rejected records are expected to recur, because the
+    /// commit in flight would forget those that the next transaction has met.
     pub fn can_overlap(&self) -> bool {
-        !self.is_retrying()
+        !self.rejections.is_retrying()
     }
 
     pub fn held_bytes(&self) -> usize {
