@@ -86,7 +86,7 @@ pub enum ErrorKind {
     ///
     /// The size check has limits:
     ///
-    /// - Records of up to 512 bytes are not checked, so keep `max.message.bytes` above 1,000.
+    /// - Store updates of up to 512 bytes are not checked, so keep `max.message.bytes` of a changelog above 1,000.
     /// - Without the `DESCRIBE_CONFIGS` ACL, with compression in librdkafka, or if the topic recompresses, Millstream
     ///   learns the limit from the broker's rejections. Each costs an abort, which causes duplicates under
     ///   at-least-once. If the topic recompresses, a record that is larger than a rejected one both before and after the

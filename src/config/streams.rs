@@ -451,8 +451,8 @@ impl StreamsConfig {
         self
     }
 
-    /// Sets how long to wait for missing source topics, at start-up or later, and for dead-letter topics, before failing with
-    /// [`MissingSourceTopic`](crate::ErrorKind::MissingSourceTopic). Default: 10 s.
+    /// Sets how long to wait for missing source topics, at start-up or later, before failing with
+    /// [`MissingSourceTopic`](crate::ErrorKind::MissingSourceTopic). Start-up waits as long for a dead-letter topic. Default: 10 s.
     pub fn missing_topic_timeout(mut self, timeout: Duration) -> Self {
         self.missing_topic_timeout = timeout;
         self

@@ -247,14 +247,14 @@ async fn a_limit_that_changes_while_the_application_runs_is_followed() {
 }
 
 #[tokio::test]
-async fn many_results_that_are_too_large_for_their_sink_cause_one_abort() {
+async fn many_results_that_are_too_large_for_their_sink_cause_no_abort() {
     let (cluster, dir) = (cluster(1), tempdir().unwrap());
     set_max_message_bytes(&cluster, "out", 1_000);
     let records: Vec<_> = (0..40).map(|time| (2_000, time)).chain([(5, 40)]).collect();
     write(&cluster, "in", "ann", &records);
     let builder = StreamsBuilder::like_kafka_streams();
     builder.stream::<String, String>("in").to("out");
-    assert_eq!(run(lenient(&dir), &cluster, builder.build().unwrap()).await.unwrap(), 1);
+    assert_eq!(run(lenient(&dir), &cluster, builder.build().unwrap()).await.unwrap(), 0);
     assert_eq!(cluster.read("out", StringSerde, StringSerde).unwrap().len(), 1);
 }
 

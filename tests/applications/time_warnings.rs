@@ -85,7 +85,7 @@ fn warnings_for_stream_time_jumps_and_late_records_are_rate_limited() {
         &lines[1],
         &["per-minute", "count=1 ", "in-0 offset 2 ", "offset 1 moved", "grace"],
     );
-    assert_mentions(&lines[2], &["count=99 ", "in-0 offset 101 "]);
+    assert_mentions(&lines[2], &["count=99 ", "in-0 offset 3 "]);
     assert_mentions(&lines[3], &["count=7 "]);
     assert!(!lines.concat().contains("secret"));
 }

@@ -261,8 +261,12 @@ async fn a_request_that_the_broker_rejects_or_the_topology_drops_fails_immediate
         .reply();
     let app = application(&dir).start_on(cluster.clone(), builder.build().unwrap());
     let (app, client) = (app.await.unwrap(), client(&cluster));
-    let rejected = client.request("card".repeat(1_000), 1).await;
-    assert!(matches!(rejected, Err(RequestError::Rejected(_))), "{rejected:?}");
+    let request = |key: String| client.request(key, 1).into_future();
+    let replies = join_all([1, 1_000, 1].map(|length| request("card".repeat(length)))).await;
+    assert!(
+        matches!(replies[..], [Ok(1), Err(RequestError::Rejected(_)), Ok(1)]),
+        "{replies:?}"
+    );
     let dropped = client.request("card", 0).await;
     assert!(matches!(dropped, Err(RequestError::NoResult(_))), "{dropped:?}");
     assert_eq!(client.request("card", 1).await, Ok(1));

@@ -187,6 +187,8 @@ impl MemoryCluster {
     }
 
     /// Creates a topic, like `Admin::create_topics` but without a client.
+    ///
+    /// A topic without any setting has no retention, so that tests can use small timestamps. Any other has Kafka's week by default.
     pub fn create_topic(&self, name: &str, partitions: i32, configs: &[(&str, &str)]) -> Result<()> {
         let info = TopicInfo::new(name, partitions, -1, configs);
         self.with_broker(|broker| broker.topics.create(&info, broker.config.default_partitions))

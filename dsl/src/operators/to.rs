@@ -33,6 +33,9 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     }
     /// Writes each record to the topic that `topic` returns. These topics are not created automatically.
     ///
+    /// An invalid name is a production error of its record. So is a missing or forbidden topic if a dead-letter topic is set;
+    /// otherwise that stops the instance.
+    ///
     /// ```
     /// # use millstream_dsl::internal::millstream;
     /// use millstream::prelude::*;

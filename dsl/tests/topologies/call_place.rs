@@ -16,7 +16,7 @@ struct Observer {
 
 impl Observer {
     fn current_call(&self) -> Option<String> {
-        let (topology, place) = self.task.get().unwrap();
+        let (topology, place) = self.task.get()?;
         topology.plan().describe_call(place)
     }
 }

@@ -159,7 +159,7 @@ settings! { |c, v|
         client_id ["client.id"] = "application ID, and instance name or process ID", "a name" => c.client_id = v.non_empty();
         /// Time for `start` to reach the brokers and join the group.
         startup_timeout [] = "`25s`", DURATION => c.startup_timeout = v.duration()?;
-        /// Wait for a missing source topic.
+        /// Wait for a missing source or dead-letter topic.
         missing_topic_timeout [] = "`10s`", DURATION => c.missing_topic_timeout = v.duration()?;
         /// Output topics, or `*`, that may get [results older than their retention](errors.md#results-older-than-the-retention).
         accept_expired_results [] = "none", "topic,topic" => c.expiring_outputs = v.list();
@@ -188,7 +188,7 @@ settings! { |c, v|
         /// Applies the processing handler to global tables too.
         processing_handler_of_global_tables ["processing.exception.handler.global.enabled"] in "handlers(..)"
             = "`false`", YES_OR_NO => handlers(c).processing_of_global_tables = v.yes_or_no()?;
-        /// Topic that receives failed records.
+        /// Topic that receives skipped records.
         dead_letter_topic ["errors.dead.letter.queue.topic.name"] in "handlers(..)" = "none", "the name of a topic"
             => handlers(c).dead_letter_topic = v.non_empty();
     }

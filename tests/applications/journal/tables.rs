@@ -269,10 +269,11 @@ async fn rows_expire_with_their_output_and_are_not_published_again() {
     set_topic_config(&site.cluster, "table", "cleanup.policy", "compact,delete");
     set_topic_config(&site.cluster, "table", "retention.ms", &(7 * DAY).to_string());
     site.write("payments", [("a", 5, ago(20 * DAY)), ("b", 6, ago(19 * DAY))]);
-    let _old = site.up(site.v(1), summing("payments", 1, "table")).await;
+    let expiring = |version| site.v(version).accept_expired_results("table");
+    let _old = site.up(expiring(1), summing("payments", 1, "table")).await;
     site.cluster.clean_logs();
     assert_eq!([written(&site, "table"), written(&site, kept)], [0, 0]);
-    let _new = site.up(site.v(2), summing("payments", 1, "table")).await;
+    let _new = site.up(expiring(2), summing("payments", 1, "table")).await;
     site.promote("v2").await;
     assert_eq!(written(&site, "table"), 0);
 }

@@ -72,6 +72,38 @@ async fn compaction_of_a_repartition_topic_stops_a_running_application() {
 }
 
 #[tokio::test]
+async fn a_running_task_stops_if_retention_overtakes_it_in_a_repartition_topic() {
+    for rules in [FREE, BLIND] {
+        let (site, gate, time) = (Site::new(rules, &["in", "out"]), Gate::default(), ago(HOUR));
+        site.write("in", &[("a", 1, time)]);
+        let app = site.up(site.app("v1"), counts(hours(1), &gate)).await.unwrap();
+        let closed = gate.catch(|| site.write("in", &[("b", 1, time)])).await;
+        site.write(ALL, &[("a", 1, time), ("a", 1, time)]);
+        set_topic_config(&site.cluster, ALL, "retention.ms", "1");
+        site.clean_logs().await;
+        set_topic_config(&site.cluster, ALL, "retention.ms", "-1");
+        drop(closed);
+        assert_refused(stop(app).await, "unprocessed offsets");
+    }
+}
+
+#[tokio::test]
+async fn only_a_first_start_needs_to_read_the_settings_of_its_topics() {
+    let site = Site::new(BLIND, &["in", "out"]);
+    let strict = || site.app("v1").accept_unchecked_topics(false);
+    site.write("in", &[("a", 1, ago(0))]);
+    for remedy in ["grant DESCRIBE_CONFIGS", "accept_unchecked_topics=true"] {
+        assert_refused(site.run(strict(), totals()).await, remedy);
+    }
+    let plan = strict().dry_run_on(site.client(), totals()).await.unwrap();
+    assert_eq!(plan.rejections().len(), 1, "{plan}");
+    site.run(site.app("v1"), totals()).await.unwrap();
+    site.write("in", &[("a", 1, ago(0))]);
+    site.run(strict(), totals()).await.unwrap();
+    assert_eq!(site.values("out"), [1, 2]);
+}
+
+#[tokio::test]
 async fn after_the_manifest_has_expired_only_the_previous_version_starts() {
     let (site, time) = (Site::new(FIXED, &["in", "out"]), ago(3 * HOUR));
     let app = || site.app("v1").group_protocol(GroupProtocol::Classic);

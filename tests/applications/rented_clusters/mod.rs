@@ -89,6 +89,9 @@ impl Site {
     }
 
     fn topic(&self, name: &str, configs: &[(&str, &str)]) {
+        // Without any setting, the in-process cluster would keep the records for ever.
+        let kafka_default = [("retention.ms", "604800000")];
+        let configs = if configs.is_empty() { &kafka_default } else { configs };
         self.cluster.create_topic(name, 1, configs).unwrap();
     }
 
@@ -115,6 +118,7 @@ impl Site {
     fn app(&self, id: &str) -> KafkaStreamsBuilder {
         KafkaStreams::builder(id)
             .state_dir(self.dir.path())
+            .accept_unchecked_topics(!self.rules.may_describe)
             .startup_timeout(WAIT)
             .stream_threads(1)
     }

@@ -13,7 +13,7 @@ use crate::{
             facts::{Known, Unknown, has_processed},
             required_topics::unchecked,
         },
-        topics::{Kind, Settings, Topic, effect, format_settings},
+        topics::{Kind, Settings, SettingsByTopic, Topic, effect, format_settings},
     },
     task::ManifestMark,
 };
@@ -33,23 +33,9 @@ pub(super) fn check(cx: Context<'_>, review: Option<&Review<'_>>, plan: &mut Pla
     if !missing.is_empty() {
         plan.actions.insert(0, Action::CreateTopics(missing));
     }
-    let is_first_start = review.is_some() && !has_processed(cx.facts.offsets()?.values());
-    if is_first_start && !cx.config.accepts_unchecked_topics {
-        let of_sources = cx.connectors.source_endpoints().map(|source| source.topic.clone());
-        let own = plan.topics.iter().map(|topic| topic.name().clone()).chain(of_sources);
-        let unknown = Vec::from_iter(own.filter(|topic| !found.contains_key(topic)));
-        // A topic that another instance has just created may only seem unreadable, so a start waits for it.
-        let unreadable = found.iter().filter(|(_, settings)| settings.is_none());
-        let topics = Vec::from_iter(unreadable.map(|(topic, _)| topic.clone()).chain(unknown));
-        plan.actions
-            .extend((!topics.is_empty()).then_some(Action::RequireSettings(topics)));
-        plan.rejections.extend(unchecked(found).filter(|_| cx.is_dry_run));
-    } else if found.values().any(Option::is_none) && !cx.config.accepts_unchecked_topics {
-        plan.warnings.push(format!(
-            "the settings of the internal topics cannot be read, so one that loses records would go unnoticed; that takes the \
-             request DescribeConfigs, and the ACL DESCRIBE_CONFIGS on the topics with the prefix {}-",
-            cx.config.application_id
-        ));
+    if !cx.config.accepts_unchecked_topics {
+        let is_first_start = review.is_some() && !has_processed(cx.facts.offsets()?.values());
+        check_readable(cx, found, is_first_start, plan);
     }
     plan.settings = found.clone();
     let (mut early, mut late) = (Vec::new(), Vec::new());
@@ -102,6 +88,27 @@ pub(super) fn check(cx: Context<'_>, review: Option<&Review<'_>>, plan: &mut Pla
         false => remember(cx, plan, recorded, *now_ms)?,
     }
     Ok(repair(late))
+}
+
+/// Refuses a first start that cannot read the settings of its own topics. A later one continues, and stops at any gap.
+fn check_readable(cx: Context<'_>, found: &SettingsByTopic, is_first_start: bool, plan: &mut Plan) {
+    if is_first_start {
+        let of_sources = cx.connectors.source_endpoints().map(|source| source.topic.clone());
+        let own = plan.topics.iter().map(|topic| topic.name().clone()).chain(of_sources);
+        let unknown = Vec::from_iter(own.filter(|topic| !found.contains_key(topic)));
+        // A topic that another instance has just created may only seem unreadable, so a start waits for it.
+        let unreadable = found.iter().filter(|(_, settings)| settings.is_none());
+        let topics = Vec::from_iter(unreadable.map(|(topic, _)| topic.clone()).chain(unknown));
+        plan.actions
+            .extend((!topics.is_empty()).then_some(Action::RequireSettings(topics)));
+        plan.rejections.extend(unchecked(found).filter(|_| cx.is_dry_run));
+    } else if found.values().any(Option::is_none) {
+        plan.warnings.push(format!(
+            "the settings of the internal topics cannot be read, so one that loses records would go unnoticed; that takes the \
+             request DescribeConfigs, and the ACL DESCRIBE_CONFIGS on the topics with the prefix {}-",
+            cx.config.application_id
+        ));
+    }
 }
 
 fn repair(found: Vec<(Topic, Settings)>) -> Option<Action> {
