@@ -1,4 +1,5 @@
 # Kafka and two instances of an application that share its work, on one machine:
+#   openssl rand -hex 32 > deploy/http-token
 #   docker compose --file deploy/compose.yaml up --build
 services:
   kafka:
@@ -20,12 +21,13 @@ services:
       timeout: 10s
       retries: 20
 
-  # Generates the input and serves the web UI: http://localhost:8080
+  # Generates the input and serves the web UI: http://localhost:8080, with any user name and the token as the password
   first: &instance
     build:
       context: ..
       dockerfile: deploy/Dockerfile
-    command: ["--bootstrap", "kafka:9092", "--exactly-once", "--host", "first", "--generate"]
+    command: ["--bootstrap=kafka:9092", "--host=first", "--http-token-file=/run/secrets/http-token", "--generate"]
+    secrets: [http-token]
     hostname: first
     ports: ["127.0.0.1:8080:8080"]
     read_only: true
@@ -36,10 +38,14 @@ services:
 
   second:
     <<: *instance
-    command: ["--bootstrap", "kafka:9092", "--exactly-once", "--host", "second"]
+    command: ["--bootstrap=kafka:9092", "--host=second", "--http-token-file=/run/secrets/http-token"]
     hostname: second
     ports: ["127.0.0.1:8081:8080"]
     volumes: ["second:/state"]
+
+secrets:
+  http-token:
+    file: ./http-token
 
 volumes:
   first:

@@ -6,6 +6,8 @@ use std::{
 
 use futures::future::BoxFuture;
 
+#[cfg(feature = "http")]
+use crate::queries::exposure::ExposedService;
 use crate::{
     MetricsHandle,
     client::Progress,
@@ -71,7 +73,10 @@ pub(crate) struct Running {
 /// # }
 /// ```
 #[derive(Clone, Default)]
-pub struct StreamsHandle(Arc<OnceLock<Running>>);
+pub struct StreamsHandle(
+    Arc<OnceLock<Running>>,
+    #[cfg(feature = "http")] Arc<std::sync::Mutex<Vec<ExposedService>>>,
+);
 
 impl std::fmt::Debug for StreamsHandle {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
@@ -108,6 +113,22 @@ impl StreamsHandle {
         self.0.get().ok_or_else(not_started)
     }
 
+    /// Registers a service for [`check_services`](Self::check_services), or checks it if the instance has started.
+    #[cfg(feature = "http")]
+    pub(crate) fn expose(&self, service: ExposedService) -> Result<()> {
+        self.1
+            .lock()
+            .unwrap_or_else(|poisoned| poisoned.into_inner())
+            .push(service);
+        self.0.get().map_or(Ok(()), |running| service.check(&running.config))
+    }
+
+    #[cfg(feature = "http")]
+    pub(crate) fn check_services(&self, config: &StreamsConfig) -> Result<()> {
+        let services = self.1.lock().unwrap_or_else(|poisoned| poisoned.into_inner());
+        services.iter().try_for_each(|service| service.check(config))
+    }
+
     /// Returns the current state, which is `Created` before start-up.
     pub fn state(&self) -> State {
         self.0.get().map_or(State::Created, |running| running.state.state())
@@ -120,7 +141,7 @@ impl StreamsHandle {
         self.liveness_failure().is_none()
     }
 
-    /// Returns why [`is_live`](Self::is_live) is false.
+    /// Returns why [`is_live`](Self::is_live) is false. The text can quote the error of a function, and so a record.
     pub fn liveness_failure(&self) -> Option<String> {
         let running = self.0.get()?;
         let state = running.state.state();

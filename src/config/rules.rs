@@ -219,8 +219,8 @@ const RULES: &[Rule] = &[
     },
     Rule {
         setting: "http_token",
-        must: "must not be empty; leave it unset to serve without authentication",
-        holds: |c| c.http_token.as_ref().is_none_or(|token| !token.trim().is_empty()),
+        must: "must be one line that is not empty, without control characters",
+        holds: |c| (c.http_token.iter()).all(|token| !token.is_empty() && !token.contains(char::is_control)),
     },
     Rule {
         setting: "client_tag",

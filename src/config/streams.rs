@@ -102,10 +102,10 @@ pub enum ProcessingGuarantee {
 ///
 /// # The manifest
 ///
-/// - If ACLs or a broker policy deny access to its topic, the instance warns and runs. An exact topology needs the
-///   ACLs.
+/// - If ACLs or a broker policy deny access to its topic, the instance stops before its first task. With `Always`, an
+///   application that has no manifest runs without one, unless its topology is exact.
 /// - If the topic is unavailable, `start` fails after `startup_timeout`. If the first manifest is not written within 10
-///   s, the tasks of a new application wait, and an application that has processed input warns and runs.
+///   s, `start` returns, and the tasks wait.
 /// - If it is corrupt or has a newer format, `start` fails. Delete the topic, and start the topology that ran last.
 /// - If two versions start together, the first manifest counts, and the other version is compared with it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
@@ -165,6 +165,8 @@ pub struct StreamsConfig {
     pub(crate) repartition_purge_interval: Duration,
     pub(crate) metadata_max_age: Duration,
     pub(crate) replication_factor: Option<i16>,
+    /// What start-up has chosen in place of `replication_factor`. `None` leaves it to the brokers.
+    pub(crate) default_replicas: Option<i16>,
     pub(crate) topology_changes: TopologyChanges,
     pub(crate) group: GroupSettings,
     pub(crate) application_server: Option<(String, u16)>,
@@ -176,6 +178,7 @@ pub struct StreamsConfig {
     /// The schema registry settings, which contain secrets.
     pub(crate) registry: Vec<(String, String)>,
     pub(crate) http_token: Option<String>,
+    pub(crate) allow_anonymous: bool,
     /// The warnings about loaded settings that have no effect.
     pub(crate) notes: Vec<String>,
     /// The file and line, or the variable, from which each setting or client property was last loaded.
@@ -223,6 +226,7 @@ impl StreamsConfig {
             repartition_purge_interval: Duration::from_secs(30),
             metadata_max_age: Duration::from_secs(30),
             replication_factor: None,
+            default_replicas: None,
             topology_changes: TopologyChanges::default(),
             group: GroupSettings::default(),
             application_server: None,
@@ -233,6 +237,7 @@ impl StreamsConfig {
             client: None,
             registry: Vec::new(),
             http_token: None,
+            allow_anonymous: false,
             notes: Vec::new(),
             origins: Default::default(),
         }
@@ -593,8 +598,11 @@ impl StreamsConfig {
         self
     }
 
-    /// Sets the replication factor of new changelog and repartition topics. Existing topics are not changed. Default:
-    /// the broker's `default.replication.factor`.
+    /// Sets the replication factor of new internal topics. Existing topics are not changed. A topic with three replicas
+    /// also gets `min.insync.replicas=2`.
+    ///
+    /// Default: three, or one for each broker of a smaller cluster. If every source topic has more, the fewest of theirs.
+    /// With a single broker, that broker's `default.replication.factor`.
     #[doc(alias = "replication.factor")]
     pub fn replication_factor(mut self, replicas: i16) -> Self {
         self.replication_factor = Some(replicas);
@@ -608,9 +616,17 @@ impl StreamsConfig {
     }
 
     /// Sets the bearer token for the [HTTP service](crate::StreamsConfig::application_server) and for requests between instances.
-    /// It must not be empty, and must be the same for all instances. Default: no authentication.
+    /// It must be the same for all instances. White space around it, such as the newline of a file, is ignored. Default:
+    /// none, so only a service on the loopback interface serves more than probes and metrics.
     pub fn http_token(mut self, token: impl Into<String>) -> Self {
-        self.http_token = Some(token.into());
+        self.http_token = Some(token.into().trim().to_owned());
+        self
+    }
+
+    /// Lets every client that reaches the HTTP service read the stores and send requests, for example behind a proxy
+    /// that authenticates them. It has no effect with an [`http_token`](Self::http_token). Default: `false`.
+    pub fn allow_anonymous(mut self, yes: bool) -> Self {
+        self.allow_anonymous = yes;
         self
     }
 
@@ -635,8 +651,8 @@ impl StreamsConfig {
     /// dead-letter topic and the same handler without fields. Requests keep their handler whatever is merged in. The
     /// application's handlers apply after any other repartition topic, and to results without a source record.
     ///
-    /// Every instance calls the handler for a record of a global table. If the source has its own dead-letter topic,
-    /// they write one letter between them, also across restarts. They coordinate through the group and the
+    /// Every instance calls the handler for a record of a global table, and stops if it cannot write the dead letter. If
+    /// the source has its own dead-letter topic, they write one letter between them, also across restarts. They coordinate through the group and the
     /// transactional ID `APP-global-dead-letters`. Copies appear if those lack ACLs, or if the table is reloaded after
     /// the group's offsets have expired. If only a later deployment rejects a record that precedes the last dead letter
     /// of its partition, that record gets no letter.
@@ -725,6 +741,11 @@ impl StreamsConfig {
         })
     }
 
+    /// Returns the replication factor of new internal topics, or -1 for the brokers' default.
+    pub(crate) fn replicas(&self) -> i16 {
+        self.replication_factor.or(self.default_replicas).unwrap_or(-1)
+    }
+
     pub(crate) fn isolation(&self) -> Isolation {
         match self.read_committed != Some(false) || self.exactly_once() {
             true => Isolation::ReadCommitted,
@@ -764,6 +785,7 @@ impl fmt::Debug for StreamsConfig {
             .field("rebalance_timeout", &self.rebalance_timeout)
             .field("group", &self.group)
             .field("application_server", &self.application_server)
+            .field("allow_anonymous", &self.allow_anonymous)
             .field("properties", &self.properties)
             .field("client", &self.client)
             .finish_non_exhaustive()

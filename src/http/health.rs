@@ -6,17 +6,40 @@ use axum::{
 };
 
 use super::{
+    access,
     reply::{ErrorResponse, json_text},
     service::Shared,
 };
-use crate::metrics::MetricsReport;
+use crate::{error::Error, metrics::MetricsReport};
 
 /// Responds with 200 unless the process needs a restart.
-pub(super) async fn live(State(shared): State<Shared>) -> Response {
-    match shared.handle.liveness_failure() {
-        None => "live\n".into_response(),
-        Some(reason) => (StatusCode::SERVICE_UNAVAILABLE, format!("{reason}\n")).into_response(),
-    }
+pub(super) async fn live(State(shared): State<Shared>, headers: HeaderMap) -> Response {
+    let (Some(reason), Ok(running)) = (shared.handle.liveness_failure(), shared.handle.running()) else {
+        return "live\n".into_response();
+    };
+    let reason = match running.state.error() {
+        Some(error) if access::refusal(&shared, &running.config, &headers).is_some() => kind_and_place(&error),
+        _ => reason,
+    };
+    (StatusCode::SERVICE_UNAVAILABLE, format!("{reason}\n")).into_response()
+}
+
+/// Omits the message, because the error or the panic of a function can quote a record.
+fn kind_and_place(error: &Error) -> String {
+    let (place, mut text) = (
+        error.context(),
+        format!("stopped by an error of the kind {:?}", error.kind()),
+    );
+    let parts = [
+        place.task.as_ref().map(|task| format!(", task {task}")),
+        place.operator.as_ref().map(|name| format!(", operator {name}")),
+        place.store.as_ref().map(|store| format!(", store {store}")),
+        place.topic.as_ref().map(|topic| format!(", topic {topic}")),
+        place.partition.map(|partition| format!(", partition {partition}")),
+        place.offset.map(|offset| format!(", offset {offset}")),
+    ];
+    text.extend(parts.into_iter().flatten());
+    text + "; the log has the details"
 }
 
 /// Responds with 200 once every thread is processing its tasks.

@@ -110,6 +110,10 @@ impl Endpoints {
         self.by_topic.insert(topic, Arc::new(endpoint));
     }
 
+    pub(super) fn is_empty(&self) -> bool {
+        self.by_topic.is_empty()
+    }
+
     pub(super) fn route<S: Clone + Send + Sync + 'static>(&self) -> MethodRouter<S> {
         let endpoints = Arc::new(self.clone());
         let route = post(move |path, options, headers, body| async move {

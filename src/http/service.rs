@@ -1,28 +1,25 @@
-//! The HTTP server: connections, limits and authentication.
+//! The HTTP server: routes, connections and limits.
 use std::{net::Ipv4Addr, pin::pin, sync::Arc, time::Duration};
 
 use axum::{
     Router,
-    extract::{DefaultBodyLimit, Request, State},
-    http::{HeaderMap, HeaderValue, StatusCode, header},
-    middleware::{Next, from_fn_with_state, map_response},
-    response::{IntoResponse, Response},
+    extract::DefaultBodyLimit,
+    http::StatusCode,
+    middleware::{from_fn_with_state, map_response},
     routing::{get, post},
 };
-use base64::prelude::{BASE64_STANDARD, Engine};
 use hyper::server::conn::http1;
 use hyper_util::{
     rt::{TokioIo, TokioTimer},
     service::TowerToHyperService,
 };
-use sha2::{Digest, Sha256};
 use tokio::{
     net::{TcpListener, TcpStream, ToSocketAddrs},
     sync::Semaphore,
 };
 
 use super::{
-    health, instances, page,
+    access, health, instances, page,
     reply::{ErrorResponse, rejection_as_json},
     requests::Endpoints,
     tables,
@@ -31,6 +28,7 @@ use crate::{
     client::Requester,
     error::{Error, ErrorKind, Result},
     handle::StreamsHandle,
+    queries::exposure::ExposedService,
     streams::SyncFuture,
 };
 
@@ -77,6 +75,21 @@ const MAX_KEY_BYTES: usize = 1 << 20;
 /// # Ok(())
 /// # }
 /// ```
+///
+/// # Access
+///
+/// | The instance has | The probes | `/metrics` | All other routes |
+/// |---|---|---|---|
+/// | an [`http_token`](crate::StreamsConfig::http_token) | open | need the token (401) | need the token |
+/// | [`allow_anonymous`](crate::StreamsConfig::allow_anonymous) | open | open | open |
+/// | neither, and listens on loopback | open | open | need `localhost`, an IP address or the host of `application_server` as `Host` (403) |
+/// | neither, and listens elsewhere | open | open | closed (403) |
+///
+/// Send the token as `Authorization: Bearer TOKEN`, or as the password of Basic authentication. A client that may not read
+/// state gets only the kind and the place of an error from `/live`.
+///
+/// If `application_server` or [`requests`](Self::requests) needs closed routes, the instance does not start. If it has
+/// already started, the service does not listen.
 ///
 /// # Queries
 ///
@@ -135,6 +148,8 @@ pub struct HttpService {
 #[derive(Clone)]
 pub(super) struct Shared {
     pub(super) handle: StreamsHandle,
+    /// Whether the listener is known to accept only clients on this machine.
+    pub(super) is_on_loopback: bool,
     hides_state: bool,
 }
 
@@ -151,8 +166,7 @@ impl Shared {
 }
 
 impl HttpService {
-    /// Creates the service. If [`http_token`](crate::StreamsConfig::http_token) is set, every route except the
-    /// probes requires it, as `Authorization: Bearer TOKEN` or as the Basic authentication password.
+    /// Creates the service. The settings of the instance decide who has [access](Self#access).
     pub fn new(handle: StreamsHandle) -> Self {
         Self {
             handle,
@@ -186,7 +200,7 @@ impl HttpService {
     /// | 503 | `not_sent` |
     /// | 504 | `unknown` |
     ///
-    /// A wrong token (401) and an instance that has not started yet (503) have no `outcome`; the request was not sent.
+    /// A refused client (401, 403) and an instance that has not started yet (503) have no `outcome`; the request was not sent.
     /// An instance whose threads have failed still sends requests, because another instance can decide them.
     #[must_use]
     pub fn requests<K: 'static, V: 'static, R: 'static>(mut self, client: Requester<K, V, R>) -> Self {
@@ -201,9 +215,23 @@ impl HttpService {
         self
     }
 
-    /// Returns the routes, for use in a custom server.
+    /// Returns the routes, for use in a custom server. Its address is unknown, so state and requests need a token, or
+    /// [`allow_anonymous`](crate::StreamsConfig::allow_anonymous) if that server authenticates its clients.
     pub fn router(&self) -> Router {
+        // The error is logged, and each refused request gets the remedy.
+        let _ = self.expose(None);
+        self.routes(false)
+    }
+
+    fn expose(&self, port: Option<u16>) -> Result<()> {
+        let takes_requests = !self.endpoints.is_empty();
+        // A program that spawns the service rarely looks at its result.
+        (self.handle.expose(ExposedService { port, takes_requests })).inspect_err(|error| tracing::error!("{error}"))
+    }
+
+    fn routes(&self, is_on_loopback: bool) -> Router {
         let shared = Shared {
+            is_on_loopback,
             handle: self.handle.clone(),
             hides_state: self.hides_state,
         };
@@ -219,7 +247,7 @@ impl HttpService {
             .route("/requests/{topic}/{*key}", self.endpoints.route())
             .layer(DefaultBodyLimit::max(MAX_KEY_BYTES))
             .layer(map_response(rejection_as_json))
-            .layer(from_fn_with_state(shared.clone(), require_token));
+            .layer(from_fn_with_state(shared.clone(), access::guard));
         Router::new()
             .route("/live", get(health::live))
             .route("/ready", get(health::ready))
@@ -236,11 +264,11 @@ impl HttpService {
         self.serve_at((Ipv4Addr::LOCALHOST, port)).await
     }
 
-    /// Listens on this address, for example `"0.0.0.0:8080"` for all interfaces. Traffic is not encrypted. See
-    /// [`http_token`](crate::StreamsConfig::http_token) for authentication.
+    /// Listens on this address, for example `"0.0.0.0:8080"` for all interfaces. Traffic is not encrypted. Beyond
+    /// loopback, more than probes and metrics needs [a token](Self#access).
     ///
     /// # Errors
-    /// `Configuration` if the address is in use or not local.
+    /// `Configuration` if the address is in use or not local, or if the running instance needs routes that would be closed.
     pub async fn serve_at(self, address: impl ToSocketAddrs) -> Result<()> {
         let listener = TcpListener::bind(address).await.map_err(|error| {
             Error::new(
@@ -258,10 +286,15 @@ impl HttpService {
     }
 
     async fn accept(self, listener: TcpListener) -> Result<()> {
-        if let Ok(address) = listener.local_addr() {
+        let address = listener.local_addr().ok();
+        let is_on_loopback = address.is_some_and(|address| address.ip().to_canonical().is_loopback());
+        if !is_on_loopback {
+            self.expose(address.map(|address| address.port()))?;
+        }
+        if let Some(address) = address {
             tracing::info!(%address, "the HTTP service is listening");
         }
-        let (router, permits) = (self.router(), Arc::new(Semaphore::new(MAX_CONNECTIONS)));
+        let (router, permits) = (self.routes(is_on_loopback), Arc::new(Semaphore::new(MAX_CONNECTIONS)));
         loop {
             let Ok(permit) = permits.clone().acquire_owned().await else {
                 return Ok(());
@@ -300,61 +333,5 @@ async fn serve_client(client: TcpStream, router: Router) {
     };
     if let Ok(Err(error)) = ended {
         tracing::debug!(%error, "an HTTP client disconnected");
-    }
-}
-
-/// Rejects requests without the token, if one is configured.
-async fn require_token(
-    State(shared): State<Shared>,
-    request: Request,
-    next: Next,
-) -> std::result::Result<Response, ErrorResponse> {
-    // Before start-up it is unknown whether a token is required, so `running()` fails the request.
-    let token = shared.handle.running()?.queries.token.clone();
-    if token.is_none_or(|token| has_token(request.headers(), &token)) {
-        return Ok(next.run(request).await);
-    }
-    let what = "this instance requires a token: `Authorization: Bearer TOKEN`, or the token as password";
-    let mut rejection = ErrorResponse(StatusCode::UNAUTHORIZED, what.into()).into_response();
-    let challenge = HeaderValue::from_static("Basic realm=\"millstream\", charset=\"UTF-8\"");
-    rejection.headers_mut().insert(header::WWW_AUTHENTICATE, challenge);
-    Ok(rejection)
-}
-
-fn has_token(headers: &HeaderMap, token: &str) -> bool {
-    let credentials = headers
-        .get(header::AUTHORIZATION)
-        .and_then(|credentials| credentials.to_str().ok());
-    let Some((scheme, credentials)) = credentials.and_then(|credentials| credentials.split_once(' ')) else {
-        return false;
-    };
-    let credentials = match scheme.to_ascii_lowercase().as_str() {
-        "bearer" => credentials.trim().as_bytes().to_vec(),
-        "basic" => {
-            let decoded = BASE64_STANDARD.decode(credentials.trim()).unwrap_or_default();
-            let password = decoded.iter().position(|byte| *byte == b':').map(|at| at + 1);
-            password.and_then(|at| decoded.get(at..)).unwrap_or_default().to_vec()
-        }
-        _ => return false,
-    };
-    // Comparing hashes keeps the timing from revealing the token.
-    Sha256::digest(credentials) == Sha256::digest(token)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn token_is_accepted_only_as_bearer_or_basic_password() {
-        let accepts = |text: &str| {
-            let mut headers = HeaderMap::new();
-            headers.insert(header::AUTHORIZATION, HeaderValue::try_from(text).unwrap());
-            has_token(&headers, "s3:cret")
-        };
-        let basic = |text: &str| format!("Basic {}", BASE64_STANDARD.encode(text));
-        assert!(accepts("Bearer s3:cret") && accepts("bearer  s3:cret ") && accepts(&basic("anybody:s3:cret")));
-        assert!(!accepts("Bearer s3") && !accepts("s3:cret") && !accepts(&basic("s3:cret")) && !accepts("Basic ???"));
-        assert!(!has_token(&HeaderMap::new(), "s3:cret"));
     }
 }

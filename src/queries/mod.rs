@@ -9,6 +9,8 @@ pub(crate) mod batch;
 mod borrowed;
 #[cfg(feature = "http")]
 mod deferred;
+#[cfg(feature = "http")]
+pub(crate) mod exposure;
 mod local;
 pub(crate) mod lookup;
 mod preview;

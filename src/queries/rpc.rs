@@ -130,6 +130,11 @@ pub(super) async fn post(call: &Call<'_>, parameters: &str, body: Vec<u8>, limit
     }
 }
 
+/// Returns the value of the header `Authorization`. As text, it would have to be ASCII.
+pub(crate) fn bearer(token: &str) -> Vec<u8> {
+    format!("Bearer {token}").into_bytes()
+}
+
 /// Returns the message of an error response, without the advice that follows "what to do".
 fn cause(body: &[u8]) -> String {
     let json: serde_json::Value = serde_json::from_slice(body).unwrap_or_default();
@@ -156,7 +161,7 @@ fn request(
     }
     let mut request = Request::post(uri);
     if let Some(token) = call.token {
-        request = request.header(header::AUTHORIZATION, format!("Bearer {token}"));
+        request = request.header(header::AUTHORIZATION, bearer(token));
     }
     request.body(Full::new(Bytes::from(body)))
 }

@@ -107,6 +107,8 @@ impl KafkaStreamsBuilder {
             topology,
             cancelled,
             move |mut startup, admin, clock, cancelled| {
+                #[cfg(feature = "http")]
+                handle.check_services(&startup.config)?;
                 startup.engine = open_state_dir(&startup.config, &startup.topology, cancelled)?;
                 let now = unthrottled(&*startup.cluster, move || clock.now());
                 let steps = Steps::new(now, async |timer| startup.run(timer, admin).await);
@@ -180,6 +182,9 @@ impl KafkaStreams {
         let (process_id, connectors) = (blueprint.engine.process_id().to_owned(), blueprint.connectors.clone());
         let (config, join_timeout) = (blueprint.config.clone(), join_timeout(&blueprint.config));
         let (role, throttling) = (blueprint.role.clone(), blueprint.cluster.throttling());
+        // A service that was spawned just before the start may not have been listening at the first check.
+        #[cfg(feature = "http")]
+        handle.check_services(&config)?;
         let instance = Instance::start(blueprint, clock)?;
         handle.set(Running {
             role,

@@ -412,6 +412,7 @@ impl KafkaStreamsBuilder {
         probing_interval(interval: Duration);
         spread_standbys_over(tag: impl Into<String>);
         http_token(token: impl Into<String>);
+        allow_anonymous(yes: bool);
         application_server(host: impl Into<String>, port: u16);
         client_tag(key: impl Into<String>, value: impl Into<String>);
         handlers(handlers: Handlers);

@@ -79,7 +79,9 @@ async fn rows_are_returned_in_key_order_with_one_request_per_instance() {
         [free_port(), free_port()],
     );
     let (cluster, builder) = (cluster(time), |n: usize| {
-        support::app(dirs[n].path()).application_server("127.0.0.1", ports[n])
+        support::app(dirs[n].path())
+            .application_server("127.0.0.1", ports[n])
+            .allow_anonymous(true)
     });
     let numbers = || (0..40).rev().chain([7, 7]);
     let keys = Vec::from_iter(numbers().map(|n| format!("k{n}")));

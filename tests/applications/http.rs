@@ -21,7 +21,7 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 /// Sends a GET request, and returns the whole response.
 pub(crate) async fn request(port: u16, path: &str, headers: &str) -> String {
     let mut stream = TcpStream::connect(("127.0.0.1", port)).await.unwrap();
-    let request = format!("GET {path} HTTP/1.1\r\nHost: test\r\nConnection: close\r\n{headers}\r\n");
+    let request = format!("GET {path} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n{headers}\r\n");
     stream.write_all(request.as_bytes()).await.unwrap();
     let mut response = String::new();
     stream.read_to_string(&mut response).await.unwrap();
@@ -220,7 +220,7 @@ async fn a_thousand_idle_clients_and_a_stalled_reader_block_nothing() {
     app.until_caught_up(TIMEOUT).await.unwrap();
 
     let mut stalled_reader = TcpStream::connect(("127.0.0.1", port)).await.unwrap();
-    let request = "GET /tables/counts?limit=10000 HTTP/1.1\r\nHost: test\r\n\r\n";
+    let request = "GET /tables/counts?limit=10000 HTTP/1.1\r\nHost: localhost\r\n\r\n";
     stalled_reader.write_all(request.repeat(20).as_bytes()).await.unwrap();
     let mut idle = Vec::new();
     for _ in 0..1_000 {

@@ -19,7 +19,7 @@ millstream::json_serde!(Payment);
 /// Sends an HTTP request, and returns the status and the JSON body. `target` is the method and the path.
 async fn call(port: u16, target: &str, headers: &str, body: &str) -> (u16, Value) {
     let mut stream = TcpStream::connect(("127.0.0.1", port)).await.unwrap();
-    let head = format!("{target} HTTP/1.1\r\nHost: test\r\nConnection: close\r\n{headers}");
+    let head = format!("{target} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n{headers}");
     let request = format!("{head}Content-Length: {}\r\n\r\n{body}", body.len());
     stream.write_all(request.as_bytes()).await.unwrap();
     let mut response = String::new();

@@ -76,7 +76,7 @@ pub struct CommonArguments {
     pub http: Option<u16>,
     /// With --http: the host name to which other instances route queries. The port then accepts remote connections.
     #[cfg(feature = "http")]
-    #[arg(long, value_name = "NAME", requires = "http")]
+    #[arg(long, value_name = "NAME", requires_all = ["http", "http_token_file"])]
     pub host: Option<String>,
 }
 

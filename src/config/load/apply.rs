@@ -1,6 +1,6 @@
 //! Applies the entries (name and value) of a file or the environment to a configuration. One error lists all problems.
 use super::{
-    names::{Meaning, meaning, precedence},
+    names::{Meaning, is_about_security, meaning, precedence},
     values::RawValue,
 };
 use crate::{
@@ -136,6 +136,9 @@ fn apply_entry(config: &mut StreamsConfig, entry: &Entry, meaning: Meaning, sour
             (source.spelling)(&suggestion)
         )),
         Meaning::Unknown(None) if source.rejects_unknown_names => Err("is not known".into()),
+        Meaning::Unknown(None) if is_about_security(&entry.name) => {
+            Err("is not known, so connections may be less protected than it asks for; correct or remove it".into())
+        }
         // Not an error: the file or the environment may serve other libraries too.
         Meaning::Unknown(None) => Ok(Some("is not known and has no effect".into())),
     }

@@ -73,6 +73,13 @@ pub(super) fn meaning(name: &str) -> Meaning {
     Meaning::Unknown(closest_known_name(prefix, unprefixed))
 }
 
+pub(super) fn is_about_security(name: &str) -> bool {
+    let families = ["ssl.", "sasl.", "security."];
+    families
+        .iter()
+        .any(|family| strip_prefix(split(name).1, family).is_some())
+}
+
 /// Returns the precedence of a name. For example, `consumer.a` overrides `a`, whichever comes first in the file.
 pub(super) fn precedence(name: &str) -> usize {
     let (prefix, _) = split(name);

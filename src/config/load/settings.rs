@@ -68,8 +68,8 @@ settings! { |c, v|
         state_dir ["state.dir"] = "under the system's temporary directory", "a folder" => c.state_dir = v.text.into();
         /// Processing threads, up to 1,024.
         stream_threads ["num.stream.threads"] = "`1`", NUMBER => c.stream_threads = v.number()?;
-        /// Replicas of new internal topics; -1 in a file means the broker default.
-        replication_factor ["replication.factor"] = "`-1`", "an integer, or -1 for the broker default"
+        /// Replicas of new [internal topics](internal-topics.md#replicas). With -1, three if the cluster has as many brokers.
+        replication_factor ["replication.factor"] = "`-1`", "an integer, or -1 for the default"
             => c.replication_factor = Some(v.number()?).filter(|n: &i16| *n != -1);
     }
     "Processing and memory" {
@@ -167,7 +167,9 @@ settings! { |c, v|
         application_server ["application.server"] = "none", "host:port"
             => c.application_server = if v.text.is_empty() { None } else { Some(v.address()?) };
         /// Bearer token of the [HTTP service](security.md#http-service).
-        http_token [] = "none", "a token" => c.http_token = Some(v.text.into());
+        http_token [] = "none", "a token" => c.http_token = Some(v.text.trim().into());
+        /// Without a token, serves state and requests over HTTP to every client.
+        allow_anonymous [] = "`false`", YES_OR_NO => c.allow_anonymous = v.yes_or_no()?;
     }
     "Error handling" {
         /// `continue` skips input that cannot be deserialized.

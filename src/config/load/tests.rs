@@ -433,6 +433,7 @@ fn registry_settings_are_read_from_every_source_and_never_shown() {
 fn the_http_token_is_read_from_every_source_and_never_shown() {
     for config in [
         from_variables("MILLSTREAM_", &[("MILLSTREAM_HTTP_TOKEN", "canary")]),
+        from_variables("MILLSTREAM_", &[("MILLSTREAM_HTTP_TOKEN", "canary\n")]),
         from("a.properties", "http_token=canary"),
         #[cfg(feature = "toml")]
         from("a.toml", "http_token = 'canary'"),
@@ -451,6 +452,8 @@ fn an_http_token_that_would_protect_nothing_is_rejected() {
         from("a.properties", "http_token=").map(drop),
         from("a.properties", "admin.http_token=canary").map(drop),
         java_config().http_token("").validate(),
+        java_config().http_token(" \n").validate(),
+        java_config().http_token("canary\ncanary").validate(),
     ] {
         let message = result.unwrap_err().to_string().to_lowercase();
         assert!(
@@ -458,6 +461,22 @@ fn an_http_token_that_would_protect_nothing_is_rejected() {
             "{message}"
         );
     }
+}
+
+#[test]
+fn an_unknown_security_setting_is_rejected() {
+    for result in [
+        from("a.properties", "ssl.pinned.public.keys=canary"),
+        from("a.properties", "producer.sasl.channel.binding.required=canary"),
+        from_variables("MILLSTREAM_", &[("MILLSTREAM_SECURITY_MINIMUM_LEVEL", "canary")]),
+    ] {
+        let message = result.unwrap_err().to_string();
+        assert!(
+            message.contains("less protected") && !message.contains("canary"),
+            "{message}"
+        );
+    }
+    assert_eq!(from("a.properties", "shop.colour=red").unwrap().notes().len(), 1);
 }
 
 #[test]

@@ -32,7 +32,10 @@ use crate::{
         reply::{ErrorResponse, json_text},
         service::Shared,
     },
-    queries::{Queries, rpc::authority},
+    queries::{
+        Queries,
+        rpc::{authority, bearer},
+    },
 };
 
 /// The timeout for each instance and for the brokers, which are queried concurrently.
@@ -105,13 +108,14 @@ impl OverviewClients {
     async fn status(&self, address: &str, queries: &Queries) -> Outcome {
         let mut request = Request::get(format!("http://{address}/status"));
         if let Some(token) = &queries.token {
-            request = request.header(header::AUTHORIZATION, format!("Bearer {token}"));
+            request = request.header(header::AUTHORIZATION, bearer(token));
         }
         let request = request.body(Empty::new())?;
         let response = self.client.request(request).await?;
         match response.status() {
             StatusCode::OK => {}
             StatusCode::UNAUTHORIZED => return Err("token rejected; give all instances the same http_token".into()),
+            StatusCode::FORBIDDEN => return Err("access refused; give all instances the same http_token".into()),
             other => return Err(format!("HTTP {other}").into()),
         }
         let body = Limited::new(response.into_body(), MAX_STATUS_BYTES).collect().await?;

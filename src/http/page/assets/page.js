@@ -1,5 +1,5 @@
 // Polls the instance and updates every part of the page.
-import { loadOverview, loadTopology } from "./page/api.js";
+import { Refused, loadOverview, loadTopology } from "./page/api.js";
 import { combine, role } from "./page/application.js";
 import { showMetrics } from "./page/charts.js";
 import { byId, fill } from "./page/dom.js";
@@ -39,7 +39,7 @@ async function poll() {
     if (!document.hidden) await refresh();
     byId("data").classList.toggle("stale", document.hidden);
   } catch (error) {
-    showDisconnected(/** @type {Error} */ (error).message);
+    showDisconnected(error instanceof Refused ? "Access refused" : "Disconnected", /** @type {Error} */ (error).message);
     byId("data").classList.add("stale");
   }
   setTimeout(poll, REFRESH_MS);

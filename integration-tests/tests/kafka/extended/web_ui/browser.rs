@@ -33,6 +33,8 @@ impl Browser {
         let mut process = Command::new("sh")
             .args(["-c", LAUNCH, "sh"])
             .arg(format!("--user-data-dir={}", profile.path().display()))
+            // A foreign name that resolves to this machine, as after DNS rebinding.
+            .args(["--host-resolver-rules=MAP other.example 127.0.0.1", "--no-proxy-server"])
             // Chromium does not start as root otherwise.
             .args(is_root.then_some("--no-sandbox"))
             .stdin(Stdio::piped())

@@ -1,4 +1,5 @@
 //! The web UI in Chromium, while one of three instances on real Kafka stalls and another becomes unreachable.
+mod access;
 mod browser;
 mod disorder;
 mod restoration;

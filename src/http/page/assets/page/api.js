@@ -85,6 +85,9 @@
 
 const TIMEOUT_MS = 10_000;
 
+/** The instance does not let this browser read state. The message has the remedy. */
+export class Refused extends Error {}
+
 /** @param {string} path Relative to the page, which may be behind a proxy. */
 export async function request(path) {
   // fetch() rejects a relative URL if the page's own URL contains credentials.
@@ -92,7 +95,8 @@ export async function request(path) {
   const response = await fetch(url, { cache: "no-store", signal: AbortSignal.timeout(TIMEOUT_MS) });
   if (response.ok) return response;
   const body = await response.json().catch(() => null);
-  throw new Error(body?.error ?? `HTTP ${response.status}`);
+  const Failure = [401, 403].includes(response.status) ? Refused : Error;
+  throw new Failure(body?.error ?? `HTTP ${response.status}`);
 }
 
 /** @returns {Promise<Overview>} */

@@ -132,9 +132,9 @@ export function showHealth(app, points) {
   );
 }
 
-/** @param {string} cause */
-export function showDisconnected(cause) {
-  show("fail", "Disconnected", "Values are out of date. Retrying.", [
+/** @type {(verdict: string, cause: string) => void} */
+export function showDisconnected(verdict, cause) {
+  show("fail", verdict, "Values are out of date. Retrying.", [
     finding("fail", `No data from ${location.host}`, cause),
   ]);
 }

@@ -34,6 +34,13 @@ pub(super) fn source(properties: &Properties, url: &str) -> Result<SaslTokens, S
     let get = |name: &str| properties.non_empty(&format!("sasl.oauthbearer.{name}"));
     let url = parse(url).ok_or_else(|| format!("invalid {URL}: expected an https:, http: or file: URL"))?;
     if url.scheme_str() == Some("http") && !is_loopback(&url) {
+        let protocol = properties.non_empty("security.protocol").unwrap_or_default();
+        if protocol.trim().eq_ignore_ascii_case("SASL_SSL") {
+            return Err(format!(
+                "{URL} is not an https: URL, so the client secret would be sent unencrypted although security.protocol is \
+                 SASL_SSL: use an https: URL, or fetch the token yourself with `StreamsConfig::sasl_tokens`"
+            ));
+        }
         tracing::warn!("{URL} is not an https: URL, so the client secret is sent unencrypted");
     }
     if get("grant.type").is_some_and(|grant| grant.trim() != "client_credentials") {

@@ -70,6 +70,29 @@ fn incomplete_settings_name_what_is_missing() {
     }
 }
 
+/// Nothing is sent, because no token is requested.
+#[cfg(feature = "oidc")]
+#[test]
+fn a_plain_token_endpoint_on_another_machine_is_rejected_with_tls() {
+    let open = |url, protocol| {
+        let client = [
+            ("sasl.oauthbearer.client.id", "a"),
+            ("sasl.oauthbearer.client.secret", "b"),
+        ];
+        source(
+            &properties(&[(URL, url), ("security.protocol", protocol), client[0], client[1]]),
+            "",
+            None,
+        )
+    };
+    assert!(
+        open("http://login.invalid", "sasl_ssl")
+            .unwrap_err()
+            .contains("unencrypted")
+    );
+    assert!(open("http://login.invalid", "SASL_PLAINTEXT").is_ok() && open("http://127.0.0.1:1", "SASL_SSL").is_ok());
+}
+
 proptest! {
     #![proptest_config(ProptestConfig {
         failure_persistence: None,
