@@ -6,8 +6,8 @@
 pub(crate) use millstream_cluster::internal;
 pub use millstream_cluster::{
     Admin, Cluster, ClusterError, ErrorClass, GroupAdmin, GroupDescription, GroupKind, GroupMember, GroupMembers,
-    Headers, Isolation, OffsetToCommit, QueryEndpoint, Result, StartOffset, TaskId, TopicId, TopicInfo, TopicPartition,
-    UnreadablePartition,
+    Headers, Isolation, OffsetToCommit, QueryEndpoint, Replication, Result, StartOffset, TaskId, TopicId, TopicInfo,
+    TopicPartition, UnreadablePartition,
 };
 pub(crate) use millstream_kafka::internal::{self as connection, open_connections};
 

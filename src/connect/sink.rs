@@ -6,12 +6,13 @@ use crate::dsl::prelude::async_trait;
 /// A system that receives the committed records of a topic.
 #[async_trait]
 pub trait Sink: Send + Sync + 'static {
-    /// Names the system and the target for logs and the web UI, without credentials. The runtime warns if this differs from
-    /// the text of the sink's last run, so include whatever selects the target, such as a table or a key prefix.
+    /// Names the system and the target for logs and the web UI, without credentials. If this differs from the text of the
+    /// sink's last run, a target without an offset counts as empty. So include whatever selects the target, such as a table or a key prefix.
     fn describe(&self) -> String;
 
-    /// Whether the target keeps only the last value of each key, as a table does. Start-up then warns if the topology
-    /// can write the records of a key out of order. The default is `false`.
+    /// Whether the target keeps only the last value of each key, as a table does. The sink then fills an empty target
+    /// again instead of pausing, and start-up warns if the topology can write the records of a key out of order. The
+    /// default is `false`.
     fn keeps_last_value(&self) -> bool {
         false
     }

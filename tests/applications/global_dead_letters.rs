@@ -1,8 +1,8 @@
 //! Dead letters for the records of a global table.
 
-use millstream::prelude::*;
+use millstream::{ErrorKind, prelude::*};
 
-use crate::support::skip_unreadable;
+use crate::support::{assert_error, site::TestEnv, skip_unreadable};
 
 type TestResult = Result<(), Box<dyn std::error::Error>>;
 
@@ -32,5 +32,31 @@ async fn a_skipped_record_of_a_global_table_is_a_dead_letter() -> TestResult {
         "{:?}",
         report.dropped
     );
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_record_of_a_global_table_is_not_skipped_without_its_dead_letter() -> TestResult {
+    for has_own_topic in [false, true] {
+        let (builder, env) = (
+            StreamsBuilder::like_kafka_streams(),
+            TestEnv::new(&["rules", "payments"], 1),
+        );
+        let rules = Consumed::<String, i64>::topic("rules").value_serde(json());
+        let _limits = builder.global_table(if has_own_topic {
+            rules.dead_letters("dead")
+        } else {
+            rules
+        });
+        builder.stream::<String, i64>("payments").for_each(|_, _| {});
+        let (topology, app) = (builder.build()?, || env.app().handlers(skip_unreadable(Some("dead"))));
+        env.cluster
+            .write("rules", StringSerde, StringSerde, [("limit", "5,5")])?;
+        let error = env.run_as(app(), topology.clone()).await.unwrap_err();
+        assert_error(&error, ErrorKind::Production, "dead letter");
+        env.cluster.create_topics(&["dead"], 1)?;
+        env.run_as(app(), topology).await?;
+        assert_eq!(env.cluster.read("dead", StringSerde, StringSerde)?.len(), 1);
+    }
     Ok(())
 }

@@ -299,6 +299,15 @@ impl TopicInfo {
     }
 }
 
+/// The result of [`Admin::replication`].
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Replication {
+    /// The number of running brokers.
+    pub brokers: usize,
+    /// Each topic, with the fewest replicas that one of its partitions has.
+    pub replicas: Vec<(String, usize)>,
+}
+
 /// Manages topics. Each call blocks for up to `timeout`, so do not call these methods while processing records.
 pub trait Admin: Send {
     /// Returns the cluster ID, if there is one.
@@ -371,8 +380,8 @@ pub trait Admin: Send {
     fn unwritable_topics(&mut self, _topics: &[String], _timeout: Duration) -> Result<Vec<String>> {
         Ok(Vec::new())
     }
-    /// Returns the topics that have a partition with one replica, in a cluster of several brokers. Default: none.
-    fn single_replicas(&mut self, _topics: &[String], _timeout: Duration) -> Result<Vec<String>> {
-        Ok(Vec::new())
+    /// Returns the number of running brokers, and the replicas of those topics that exist. Default: nothing is known.
+    fn replication(&mut self, _topics: &[String], _timeout: Duration) -> Result<Replication> {
+        Ok(Replication::default())
     }
 }

@@ -1,7 +1,7 @@
 //! The admin client: manages topics, lists offsets and deletes records.
 use std::time::Duration;
 
-use millstream_cluster::{Admin, Isolation, Result, TopicId, TopicInfo, TopicPartition};
+use millstream_cluster::{Admin, Isolation, Replication, Result, TopicId, TopicInfo, TopicPartition};
 
 use crate::{broker::Broker, dispatch::MemoryCluster, request_kind::RequestKind};
 
@@ -45,6 +45,16 @@ impl Admin for MemoryAdmin {
         self.request(|broker| {
             let count = |name: &String| Some((name.clone(), broker.topics.get(name)?.partitions.len() as i32));
             Ok(topics.iter().filter_map(count).collect())
+        })
+    }
+
+    fn replication(&mut self, topics: &[String], _timeout: Duration) -> Result<Replication> {
+        self.request(|broker| {
+            let replicas = |name: &String| Some((name.clone(), broker.topics.get(name)?.replicas));
+            Ok(Replication {
+                brokers: broker.config.brokers,
+                replicas: topics.iter().filter_map(replicas).collect(),
+            })
         })
     }
 

@@ -3,6 +3,8 @@
 /// Settings of a [`MemoryCluster`](crate::MemoryCluster); names and meanings are those of Kafka's brokers.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MemoryClusterConfig {
+    /// The number of brokers that the cluster reports. Replicas are only counted, and a topic has one by default. Default 1.
+    pub brokers: usize,
     /// `num.partitions`: for topics created with -1 partitions. Default 1.
     pub default_partitions: i32,
     /// `group.streams.initial.rebalance.delay.ms`, and `group.initial.rebalance.delay.ms` for classic groups. Default 0
@@ -27,6 +29,7 @@ pub struct MemoryClusterConfig {
 impl Default for MemoryClusterConfig {
     fn default() -> Self {
         MemoryClusterConfig {
+            brokers: 1,
             default_partitions: 1,
             initial_rebalance_delay_ms: 0,
             assignment_interval_ms: 0,

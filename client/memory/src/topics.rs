@@ -113,6 +113,7 @@ pub(crate) struct Topic {
     /// Distinguishes a topic from a recreated one with the same name.
     pub(crate) id: u64,
     pub(crate) config: TopicConfig,
+    pub(crate) replicas: usize,
     pub(crate) partitions: Vec<PartitionLog>,
 }
 
@@ -191,6 +192,7 @@ impl Topics {
                 vacant.insert(Topic {
                     id: self.last_id,
                     config,
+                    replicas: usize::try_from(info.replication_factor).unwrap_or(0).max(1),
                     partitions: (0..count).map(|_| PartitionLog::default()).collect(),
                 });
                 Ok(())

@@ -96,14 +96,14 @@ async fn an_idle_sink_repairs_a_restored_backup() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn another_table_under_the_same_name_is_reported() {
+async fn another_table_under_the_same_name_is_filled() {
     let (_server, url) = start("CREATE TABLE v1 (id text PRIMARY KEY); CREATE TABLE v2 (id text PRIMARY KEY)");
     let app = Application::new();
     for (table, warns) in [("v1", false), ("v1", false), ("v2", true)] {
         app.write(&[("a", "{}")]);
         app.run(app.builder().sink(TOPIC, Postgres::table(&url, table))).await;
         assert_eq!(
-            has_warned(&["may lack earlier records", &format!("table {table}")]),
+            has_warned(&["writes again all records", &format!("table {table}")]),
             warns
         );
     }

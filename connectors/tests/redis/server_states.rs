@@ -117,13 +117,14 @@ async fn a_cluster_is_refused_by_name() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn another_prefix_under_the_same_name_is_reported() {
-    let ((_server, url), app) = (start(), Application::new());
-    for (prefix, warns) in [("v1:", false), ("v1:", false), ("v2:", true)] {
-        app.write(&[("a", "1")]);
+async fn another_prefix_under_the_same_name_is_filled() {
+    let ((server, url), app) = (start(), Application::new());
+    for (prefix, key, warns) in [("v1:", "a", false), ("v1:", "b", false), ("v2:", "c", true)] {
+        app.write(&[(key, "1")]);
         app.run(app.builder().sink(TOPIC, Redis::keys(&url, prefix))).await;
-        assert_eq!(has_warned(&["may lack earlier records", prefix]), warns);
+        assert_eq!(has_warned(&["writes again all records", prefix]), warns);
     }
+    assert_eq!(server.cli("EXISTS v2:a v2:b v2:c").unwrap(), "3");
 }
 
 #[tokio::test]

@@ -29,7 +29,8 @@ pub fn a_topic_is_described_until_it_is_deleted(cluster: &dyn Cluster, names: &T
     let partitions: Vec<_> = (0..8).map(|partition| names.partition("t", partition)).collect();
     assert_eq!(admin.partitions(&requested, LIMIT)?, partitions);
     assert!(matches!(admin.topic_ids(&requested, LIMIT)?[..], [None, Some(_)]));
-    assert!(!admin.single_replicas(&requested, LIMIT)?.contains(&requested[0]));
+    let replication = admin.replication(&requested, LIMIT)?;
+    assert!(matches!(&replication.replicas[..], [(name, 1..)] if *name == topic) && replication.brokers > 0);
     assert!(admin.unwritable_topics(&requested, LIMIT)?.is_empty());
     assert!(admin.auto_create_topics(slice::from_ref(&topic), LIMIT)?.is_empty());
 

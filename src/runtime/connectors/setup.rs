@@ -226,6 +226,10 @@ impl ConnectorSetup {
             .map(move |sink| (&*sink.group, format!("{other}-sink-{}", sink.endpoint.name)))
     }
 
+    pub(crate) fn set_default_replicas(&mut self, replicas: Option<i16>) {
+        self.config.default_replicas = replicas;
+    }
+
     /// Keeps the progress of sources and sinks under the name of a service, so that its versions continue each other's.
     pub(crate) fn belong_to(&mut self, service: &str) {
         service.clone_into(&mut self.config.application_id);

@@ -3,6 +3,8 @@
 //! The worker fetches the committed offset of the sink's consumer group and opens a writer. It resumes from that
 //! offset, or from the offset stored in the target. It collects the next batch while one is written, and commits only
 //! written records. After a failure it repeats all these steps, and buffers no records until the target is available.
+//!
+//! A target without an offset lacks what the sink has published if it has stored one before, or if it is another target.
 
 use std::{sync::Arc, time::Duration};
 
@@ -13,7 +15,7 @@ use super::{
     runner::{Context, PendingRequest, StepArgs, Worker, take_response},
     sink_flow::{BATCH_RECORDS, FlowControl},
     sink_offset::{SinkOffset, first_group, is_of_another_target, topic_id, with_first_group},
-    writers::{self, FromWriter, MAY_LACK_RECORDS, WriterPool},
+    writers::{self, FromWriter, WriterPool},
 };
 use crate::{
     clock::Now,
@@ -82,6 +84,9 @@ pub(super) struct SinkWorker {
     /// The offset of the last record that the production handler failed, and when it did.
     last_failed: Option<(i64, Duration)>,
     offset: Option<SinkOffset>,
+    /// Whether `offset` was committed for another target. It is not committed again until this target has been checked,
+    /// because that would erase the evidence.
+    has_new_target: bool,
     first_group: Option<String>,
     /// The offset that was last sent in a commit request. `None` if that request failed.
     committed: Option<i64>,
@@ -104,6 +109,7 @@ impl SinkWorker {
             retry: Retry::default(),
             last_failed: None,
             offset: None,
+            has_new_target: false,
             first_group: None,
             committed: None,
             commit: None,
@@ -154,21 +160,10 @@ impl SinkWorker {
         if !self.offset.as_ref().is_some_and(|offset| offset.belongs_to(&topic_id)) {
             self.flow.durable.clear();
         }
-        let (sink, description) = (&endpoint.name, &endpoint.description);
-        if committed.is_some_and(|offset| offset.offset > 0 && is_of_another_target(offset, description))
-            && log_throttle::left_out(&format!("{} {description}", self.plan.group)).is_some()
-        {
-            tracing::warn!(
-                sink,
-                description,
-                "the target of a sink has changed, {MAY_LACK_RECORDS}"
-            );
-        }
-        let from_group = committed.map(|committed| {
-            let mut offset = SinkOffset::from_committed(committed);
-            offset.is_stored &= !is_of_another_target(committed, description);
-            offset
-        });
+        let from_group = committed.map(SinkOffset::from_committed);
+        let has_written = |offset: &SinkOffset| offset.written > 0 && offset.belongs_to(&topic_id);
+        self.has_new_target = from_group.as_ref().is_some_and(has_written)
+            && committed.is_some_and(|offset| is_of_another_target(offset, &endpoint.description));
         let known = self.offset.take().into_iter().chain(from_group);
         self.offset = known.filter(|o| o.belongs_to(&topic_id)).max_by_key(|o| o.next);
         let lag = end - self.offset.as_ref().map_or(first, |offset| offset.next);
@@ -192,11 +187,11 @@ impl SinkWorker {
         if self.offset.is_none() {
             self.offset = SinkOffset::resume(None, None, &topic_id, (first, end)).ok();
         }
-        // `resume` reports the loss of an offset that is known to have been stored.
+        // `resume` handles the loss of an offset that is known to have been stored.
         let has_published = self
             .offset
             .as_ref()
-            .is_some_and(|offset| offset.written > first && !offset.is_stored);
+            .is_some_and(|offset| offset.written > first && !offset.is_stored && !self.has_new_target);
         let body = |port| writers::write(port, self.pool.clone(), (partition, has_published));
         self.stage = Stage::Opening(AdapterTask::spawn(&endpoint.executor, &cx.waker, body), topic_id);
         Ok(())
@@ -211,8 +206,12 @@ impl SinkWorker {
             self.flow.durable.clear();
         }
         let log = self.fetch_bounds(cx)?;
-        if stored.is_none() && self.offset.as_ref().is_some_and(|offset| offset.is_stored) {
-            self.on_lost_offset(cx.blueprint.topology.event_time().is_exact());
+        let implies_records = |offset: &SinkOffset| offset.is_stored || self.has_new_target;
+        if stored.is_none() && self.offset.as_ref().is_some_and(implies_records) {
+            self.start_over().map_err(Failure::Fatal)?;
+        }
+        if std::mem::take(&mut self.has_new_target) {
+            self.committed = None;
         }
         let offset = SinkOffset::resume(self.offset.as_ref(), stored, &topic_id, log).map_err(Failure::Fatal)?;
         let consumer = cx.consumer().map_err(Failure::Fatal)?;
@@ -230,21 +229,35 @@ impl SinkWorker {
         Ok(())
     }
 
-    /// Starts over only if the target keeps the last value of each key, because it may still have the records. Keys then
-    /// return to older values for a while, which an application of `like_kafka_streams()` does not expect.
-    fn on_lost_offset(&mut self, is_exact: bool) {
-        let outcome = if is_exact && self.plan.options.adapter.keeps_last_value() {
-            self.offset = None;
-            self.flow.durable.clear();
-            "so the sink writes again all records that the partition retains"
-        } else {
-            MAY_LACK_RECORDS
+    /// Fills a target that lacks the published records. That is safe only if it keeps the last value of each key, because
+    /// it, or whoever reads it, may still have them.
+    fn start_over(&mut self) -> Result<()> {
+        // After an error, the next attempt takes the group's offset, which the user may have reset.
+        self.offset = None;
+        self.flow.durable.clear();
+        let (sink, partition, group) = (&self.plan.endpoint.name, self.partition.partition, &self.plan.group);
+        let cause = match self.has_new_target {
+            true => "the target has changed",
+            false => "the target has lost its offset",
         };
-        self.status.update(|status| status.errors += 1);
-        let (sink, partition) = (&self.plan.endpoint.name, self.partition.partition);
-        if log_throttle::left_out(&format!("{} {partition} {outcome}", self.plan.group)).is_some() {
-            tracing::warn!(sink, partition, "the target has lost its offset, {outcome}");
+        if !self.plan.options.adapter.keeps_last_value() {
+            let message = format!("{cause}, so it probably lacks the records that the group {group} has published");
+            return Err(Error::new(ErrorKind::OffsetsLost, message).advised(
+                "to publish the topic again, give the sink a new name; to continue without those records, reset that group \
+                 with kafka-consumer-groups --reset-offsets --all-topics --to-current --execute",
+            ));
         }
+        self.status.update(|status| status.errors += 1);
+        if log_throttle::left_out(&format!("{group} {partition} {cause}")).is_some() {
+            let description = &self.plan.endpoint.description;
+            tracing::warn!(
+                sink,
+                partition,
+                description,
+                "{cause}, so the sink writes again all records that the partition retains"
+            );
+        }
+        Ok(())
     }
 
     /// Handles the outcome of the write in flight, if it has one.
@@ -354,7 +367,9 @@ impl SinkWorker {
             }
             None => false,
         };
-        let Some(offset) = &self.offset else { return Ok(None) };
+        let Some(offset) = self.offset.as_ref().filter(|_| !self.has_new_target) else {
+            return Ok(None);
+        };
         let is_new = self.committed != Some(offset.next);
         let due = match is_new {
             true if args.is_stopping && !has_failed => now,

@@ -19,7 +19,6 @@ use crate::{
 };
 
 const IDLE_CHECK_INTERVAL: Duration = Duration::from_secs(5);
-pub(super) const MAY_LACK_RECORDS: &str = "so it may lack earlier records; to fill it again, give the sink a new name";
 
 pub(super) enum FromWriter {
     /// The writer is open. Contains the next offset, if the target stores one.
@@ -203,7 +202,7 @@ pub(super) async fn write(
             lacks_offset = false;
             tracing::warn!(
                 sink = session.partition.name,
-                "the target had no offset, {MAY_LACK_RECORDS}"
+                "the target had no offset, so it may lack earlier records; to fill it again, give the sink a new name"
             );
         }
         port.reply(reply);

@@ -335,7 +335,7 @@ impl GroupLeader {
     /// Creates the missing topics. If that fails permanently, returns the reason as a group status.
     fn create_internal_topics(&mut self, missing: &[TopicInfo]) -> Result<Option<(i8, String)>, ClusterError> {
         let b = &self.blueprint;
-        let mut wanted = Topic::of_topology(&b.topology, &b.description, &b.config.application_id);
+        let mut wanted = Topic::of_topology(&b.topology, &b.description, &b.config);
         wanted.retain_mut(|topic| topic.take_partitions(missing));
         let created = topics::create(self.admin.as_mut(), &wanted);
         let names = || {

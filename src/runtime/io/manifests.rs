@@ -9,18 +9,18 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use sha2::{Digest, Sha256};
 
 use super::{
-    retry::{AUTHORIZATION_ERRORS, AttemptResult, BACKOFF, Failure, POLL, retry_if_missing},
+    retry::{AUTHORIZATION_ERRORS, AttemptResult, BACKOFF, Failure, POLL, pending, retry_if_missing},
     scan::Scan,
     wake::ThreadWaker,
 };
 use crate::{
     cluster::{
         self, Admin, Cluster, ErrorClass, Isolation,
-        internal::{Producer, ProducerConfig, ProducerRecord, Sent, Step},
+        internal::{GroupIdentity, Producer, ProducerConfig, ProducerRecord, Sent, Step},
     },
     config::StreamsConfig,
     dsl::internal::manifest::{self, Manifest, Unreadable},
-    error::{Error, ErrorKind},
+    error::{Error, ErrorKind, Result},
     runtime::{
         REQUEST_TIMEOUT,
         topics::{self, Topic},
@@ -28,6 +28,9 @@ use crate::{
 };
 
 const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
+pub(in crate::runtime) const ACCESS_ADVICE: &str = "have the manifest topic created with cleanup.policy=compact, and READ and \
+    WRITE on it granted; a topology that is not exact can instead run without a manifest and without checks of its changes, \
+    with topology_changes(TopologyChanges::Always)";
 
 pub(in crate::runtime) enum StoredManifest {
     Manifest(Box<Manifest>),
@@ -49,6 +52,8 @@ impl StoredManifest {
 pub(in crate::runtime) struct ManifestReader {
     scan: Option<Scan>,
     current: Option<Manifest>,
+    /// The key of the record whose manifest counts.
+    pub(in crate::runtime) current_key: Vec<u8>,
     /// The last cut-over of each source that has a history in any generation.
     pub(in crate::runtime) cut_overs: BTreeMap<String, i64>,
 }
@@ -92,11 +97,12 @@ impl ManifestReader {
             }
         };
         let (current, cut_overs, mut unreadable) = (&mut self.current, &mut self.cut_overs, None);
+        let key = &mut self.current_key;
         scan.poll(|_, record| {
             match Manifest::decode(record.value.unwrap_or_default()) {
                 Ok(next) if current.as_ref().is_none_or(|last| next.generation > last.generation) => {
                     cut_overs.extend(next.history.clone());
-                    *current = Some(next);
+                    (*current, *key) = (Some(next), record.key.unwrap_or_default().to_vec());
                 }
                 Ok(_) => {}
                 Err(why) => unreadable = Some((record.offset, why)),
@@ -123,26 +129,37 @@ impl ManifestReader {
 #[derive(Clone)]
 pub(crate) struct UnrecordedManifest {
     pub(in crate::runtime) manifest: Manifest,
-    /// Whether the application has processed input under an earlier release, without a manifest. A failed write must
-    /// not block that upgrade, so the writer gives up after [`WRITE_TIMEOUT`].
-    pub(in crate::runtime) has_run_before: bool,
+    /// Whether the application may run without any manifest, if the cluster refuses this first one.
+    pub(in crate::runtime) is_optional: bool,
 }
 
-/// Appends a manifest. It retries during an outage, and warns if the cluster rejects the write permanently.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(in crate::runtime) enum Phase {
+    Unsent,
+    Sent,
+    /// The record of a transaction is in the topic. The next step begins to commit it.
+    Prepared,
+    Committing,
+    Written,
+}
+
+/// Appends a manifest. It retries during an outage, and fails if the cluster rejects the write permanently.
 pub(crate) struct ManifestWriter {
     cluster: Arc<dyn Cluster>,
     config: Arc<StreamsConfig>,
-    key: String,
+    pub(in crate::runtime) key: String,
     value: String,
     producer: Option<Box<dyn Producer>>,
-    pub(in crate::runtime) is_sent: bool,
+    /// Set this before the first step.
+    pub(in crate::runtime) is_transactional: bool,
+    is_in_transaction: bool,
+    pub(in crate::runtime) phase: Phase,
     began: Option<Duration>,
     /// Why the write has not completed yet, for log and error messages.
     delay_reason: String,
     is_optional: bool,
     /// Whether the write has taken longer than [`WRITE_TIMEOUT`].
     pub(in crate::runtime) is_overdue: bool,
-    pub(in crate::runtime) is_written: bool,
 }
 
 impl ManifestWriter {
@@ -162,50 +179,64 @@ impl ManifestWriter {
             key: format!("{}-{hash:016x}-{nonce}", unrecorded.manifest.generation),
             value,
             producer: None,
-            is_sent: false,
+            is_transactional: false,
+            is_in_transaction: false,
+            phase: Phase::Unsent,
             began: None,
             delay_reason: "no acknowledgement".to_owned(),
-            is_optional: unrecorded.has_run_before,
+            is_optional: unrecorded.is_optional,
             is_overdue: false,
-            is_written: false,
         }
     }
 
-    /// Returns `None` once the write has succeeded or been abandoned, or else the backoff before the next step.
-    pub(crate) fn step(&mut self, admin: &mut dyn Admin, now: Duration) -> Option<Duration> {
+    /// Returns the backoff before the next step, or `None` once the manifest is written or an optional one is refused.
+    pub(crate) fn step(&mut self, admin: &mut dyn Admin, now: Duration) -> Result<Option<Duration>> {
         let topic = manifest::topic(&self.config.application_id);
-        let in_time = now < *self.began.get_or_insert(now) + WRITE_TIMEOUT;
         let pause = match self.write(admin, &topic) {
-            Ok(Step::Done(())) => {
+            Ok(()) if self.phase == Phase::Written => {
                 tracing::info!(topic, "recorded the settings of the stateful operators");
-                self.is_written = true;
-                return None;
+                return Ok(None);
             }
-            Ok(Step::Pending) => Some(POLL),
+            Ok(()) => POLL,
+            Err(error) if is_temporary(&error) => {
+                (self.producer, self.is_in_transaction) = (None, false);
+                (self.phase, self.delay_reason) = (Phase::Unsent, error.message);
+                BACKOFF
+            }
+            Err(error) if self.is_optional => {
+                tracing::warn!(topic, %error, "could not record the manifest, so the next deployment cannot be compared with this one");
+                self.is_overdue = false;
+                return Ok(None);
+            }
             Err(error) => {
-                let pause = is_temporary(&error).then_some(BACKOFF);
-                (self.producer, self.is_sent, self.delay_reason) = (None, false, error.message);
-                pause
+                let message = format!("could not record the manifest: {}", error.message);
+                let refusal = Error::new(ErrorKind::Configuration, message).at(topic, 0);
+                return Err(refusal.advised(ACCESS_ADVICE).caused_by(error));
             }
         };
-        if pause.is_some() && (in_time || !self.is_optional) {
-            if !in_time {
-                tracing::warn!(
-                    topic,
-                    error = self.delay_reason,
-                    "no task starts until the manifest is recorded"
-                );
-                (self.began, self.is_overdue) = (Some(now), true);
-            }
-            return pause;
+        if now >= *self.began.get_or_insert(now) + WRITE_TIMEOUT {
+            tracing::warn!(
+                topic,
+                error = self.delay_reason,
+                "no task starts until the manifest is recorded"
+            );
+            (self.began, self.is_overdue) = (Some(now), true);
         }
-        tracing::warn!(
-            topic,
-            error = self.delay_reason,
-            "could not record the manifest, so the next deployment cannot be compared with this one; check the topic and \
-             the ACLs CREATE, READ and WRITE on it"
-        );
-        None
+        Ok(Some(pause))
+    }
+
+    /// Aborts the transaction, if one is open.
+    pub(in crate::runtime) fn poll_abort(&mut self) -> AttemptResult {
+        match self
+            .producer
+            .as_mut()
+            .filter(|_| self.is_in_transaction)
+            .map(|producer| producer.poll_abort())
+            .transpose()?
+        {
+            Some(Step::Pending) => Err(pending("the transaction coordinator does not respond")),
+            Some(Step::Done(())) | None => Ok(()),
+        }
     }
 
     pub(in crate::runtime) fn error(&self) -> Error {
@@ -215,27 +246,52 @@ impl ManifestWriter {
             .advised("check the leader and the in-sync replicas of this partition, and start again")
     }
 
-    fn write(&mut self, admin: &mut dyn Admin, topic: &str) -> cluster::Result<Step<()>> {
-        let producer = match &mut self.producer {
-            Some(producer) => producer,
-            none => {
-                topics::create(admin, &[Topic::manifest(&self.config)])?;
-                let client_id = format!("{}-start", self.config.application_id);
-                let config = ProducerConfig::new(&client_id, None, self.config.transaction_timeout);
-                none.insert(self.cluster.producer(&config, Arc::new(ThreadWaker::default()))?)
-            }
-        };
+    fn connect(&self, admin: &mut dyn Admin) -> cluster::Result<Box<dyn Producer>> {
+        topics::create(admin, &[Topic::manifest(&self.config)])?;
+        let id = &self.config.application_id;
+        // With a shared ID, instances that start together would keep fencing each other.
+        let transactional_id = self.is_transactional.then(|| format!("{id}-@{}-manifest", self.key));
+        // After a crash, every start waits for this timeout.
+        let timeout = self.config.transaction_timeout.min(WRITE_TIMEOUT);
+        let config = ProducerConfig::new(&format!("{id}-start"), transactional_id.as_deref(), timeout);
+        self.cluster.producer(&config, Arc::new(ThreadWaker::default()))
+    }
+
+    /// Advances the phase as far as the brokers have responded, but not beyond `Prepared` in the same call.
+    fn write(&mut self, admin: &mut dyn Admin, topic: &str) -> cluster::Result<()> {
+        let producer = self.producer.take().map_or_else(|| self.connect(admin), Ok)?;
+        let producer = self.producer.insert(producer);
         producer.serve()?;
-        if !self.is_sent {
+        if self.is_transactional && !self.is_in_transaction {
+            if let Step::Pending = producer.poll_init_transactions()? {
+                return Ok(());
+            }
+            producer.begin_transaction()?;
+            self.is_in_transaction = true;
+        }
+        if self.phase == Phase::Unsent {
             let (key, value) = (self.key.as_bytes(), self.value.as_bytes());
             let record = ProducerRecord::new(producer.topic(topic)?, 0, Some(key), Some(value));
             producer.partition_count(record.topic)?;
-            self.is_sent = matches!(producer.send(&record)?, Sent::Queued);
+            if let Sent::Queued = producer.send(&record)? {
+                self.phase = Phase::Sent;
+            }
         }
-        match self.is_sent {
-            true => producer.poll_flush(),
-            false => Ok(Step::Pending),
-        }
+        self.phase = match self.phase {
+            Phase::Sent => match producer.poll_flush()? {
+                Step::Pending => Phase::Sent,
+                Step::Done(()) if self.is_transactional => Phase::Prepared,
+                Step::Done(()) => Phase::Written,
+            },
+            Phase::Prepared | Phase::Committing => {
+                match producer.poll_commit(&[], &GroupIdentity::non_member(&self.config.application_id))? {
+                    Step::Pending => Phase::Committing,
+                    Step::Done(()) => Phase::Written,
+                }
+            }
+            phase @ (Phase::Unsent | Phase::Written) => phase,
+        };
+        Ok(())
     }
 }
 

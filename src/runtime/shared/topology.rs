@@ -114,6 +114,8 @@ fn topic_info(topic: &InternalTopic, config: &StreamsConfig) -> TopicInfo {
     TopicInfo {
         name: topic.full_name(&config.application_id),
         partitions: topic.partitions.unwrap_or(0),
+        // A streams group compares this, so it omits the default, which depends on the brokers that run. Start-up creates
+        // the topics before it joins.
         replication_factor: config.replication_factor.unwrap_or(-1),
         configs,
     }

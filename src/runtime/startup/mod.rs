@@ -188,6 +188,13 @@ impl Startup {
     async fn check_setup(&mut self, timer: &Timer, admin: &mut dyn Admin) -> Result<(Patterns, SourceCounts)> {
         let patterns = Patterns::new(&self.topology, &self.config.application_id)?;
         let counts = sources::check(timer, admin, &self.topology, &self.config).await?;
+        if self.config.replication_factor.is_none() {
+            let names = Vec::from_iter(counts.iter().map(|(topic, _)| topic.clone()));
+            let mut session = Session::new(timer, &*self.cluster, admin, &self.config)?;
+            let replicas = session.retry(async |session| sources::default_replicas(session.admin, &names));
+            self.config.default_replicas = replicas.await?;
+            self.connectors.set_default_replicas(self.config.default_replicas);
+        }
         timer.repeat(|now| self.connectors.check_adapters(now)).await?;
         Ok((patterns, SourceCounts::new(counts)))
     }

@@ -202,10 +202,18 @@ impl<'a> Session<'a> {
         &mut self,
         application_id: &str,
     ) -> AttemptResult<(StoredManifest, BTreeMap<String, i64>)> {
+        let (stored, reader) = self.read_manifests(application_id).await?;
+        Ok((stored, reader.cut_overs))
+    }
+
+    pub(super) async fn read_manifests(
+        &mut self,
+        application_id: &str,
+    ) -> AttemptResult<(StoredManifest, ManifestReader)> {
         let mut reader = ManifestReader::default();
         let poll = || reader.read(self.cluster, self.admin, application_id);
         let stored = poll_to_completion(self.timer, READ_TIMEOUT.min(self.config.startup_timeout), poll).await?;
-        Ok((stored, reader.cut_overs))
+        Ok((stored, reader))
     }
 
     /// Passes the records of these ranges to `f`, each with the index of its range.

@@ -121,8 +121,12 @@ fn rejection(topic: &Topic, error: ClusterError) -> ClusterError {
         true => "; cleanup.policy=delete with retention.ms=-1 works too, but the topic then only grows",
         false => "",
     };
+    let replicas = match topic.info.replication_factor {
+        ..=0 => String::new(),
+        count => format!("; if the cluster refuses {count} replicas, set replication_factor"),
+    };
     let message = format!(
-        "{}; ask the cluster administrator to allow or create the topic {} with {} partitions and {}{alternative}",
+        "{}; ask the cluster administrator to allow or create the topic {} with {} partitions and {}{alternative}{replicas}",
         error.message,
         topic.name(),
         topic.info.partitions,

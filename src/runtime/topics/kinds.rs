@@ -22,6 +22,8 @@ pub(super) const LAG: &str = "min.compaction.lag.ms";
 pub(super) const TIMESTAMPS: &str = "message.timestamp.type";
 pub(super) const RECORD_BYTES: &str = "max.message.bytes";
 
+const MIN_IN_SYNC: &str = "min.insync.replicas";
+
 pub(super) type Configs = Vec<(String, String)>;
 
 const FOR_EVER: i64 = i64::MAX;
@@ -62,21 +64,32 @@ impl Topic {
     fn new(kind: Kind, name: &str, config: &StreamsConfig, settings: &[(&str, &str)]) -> Self {
         Self {
             kind,
-            info: TopicInfo::new(name, 1, config.replication_factor.unwrap_or(-1), settings),
+            info: TopicInfo::new(name, 1, -1, settings),
             is_exact: true,
             has_clocks: true,
             store_ms: None,
             originals: Vec::new(),
             copied_bytes: None,
         }
+        .replicated(config)
+    }
+
+    /// With three replicas, a write needs two. It then survives the loss of any broker, and one broker may be down.
+    fn replicated(mut self, config: &StreamsConfig) -> Self {
+        self.info.replication_factor = config.replicas();
+        if self.info.replication_factor == 3 && self.setting(MIN_IN_SYNC).is_none() {
+            self.info.configs.push((MIN_IN_SYNC.to_owned(), "2".to_owned()));
+        }
+        self
     }
 
     /// Returns the changelogs and repartition topics. Their settings are those of Kafka Streams and of the user.
     pub(in crate::runtime) fn of_topology(
         topology: &Topology,
         description: &TopologyDescription,
-        id: &str,
+        config: &StreamsConfig,
     ) -> Vec<Self> {
+        let id = &config.application_id;
         let store_ms = |store: &StoreDefinition| match store.spec.kind {
             StoreKind::Window { retention_ms: ms, .. }
             | StoreKind::Session { retention_ms: ms, .. }
@@ -103,14 +116,14 @@ impl Topic {
                 copied_bytes: None,
             }));
         }
-        topics
+        topics.into_iter().map(|topic| topic.replicated(config)).collect()
     }
 
     /// Retention is unlimited, as for a repartition topic. Otherwise the old timestamps would expire the records.
     pub(in crate::runtime) fn history(config: &StreamsConfig, name: &str) -> Self {
         let mut topic = Self::new(Kind::History, name, config, &[]);
         topic.info.configs = InternalTopic::repartition(name, None).config;
-        topic
+        topic.replicated(config)
     }
 
     pub(in crate::runtime) fn manifest(config: &StreamsConfig) -> Self {

@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::offsets;
 use crate::{
     cluster::{
-        Admin, Isolation, QueryEndpoint, Result, TopicId, TopicInfo, TopicPartition,
+        Admin, Isolation, QueryEndpoint, Replication, Result, TopicId, TopicInfo, TopicPartition,
         internal::{GroupClient, GroupRequest, GroupResponse, RequestId},
     },
     mutants::{Mutant, is_injected},
@@ -99,7 +99,7 @@ impl Admin for BuggyAdmin {
         self.0.set_topic_configs(topic, configs, timeout)
     }
 
-    fn single_replicas(&mut self, topics: &[String], timeout: Duration) -> Result<Vec<String>> {
-        self.0.single_replicas(topics, timeout)
+    fn replication(&mut self, topics: &[String], timeout: Duration) -> Result<Replication> {
+        self.0.replication(topics, timeout)
     }
 }

@@ -171,6 +171,8 @@ impl Drop for Reader {
 
 #[derive(Default)]
 pub(crate) struct Table {
+    /// Distinguishes the descriptions of targets.
+    pub(crate) address: &'static str,
     pub(crate) keeps_last_value: bool,
     pub(crate) has_begun_write: bool,
     pub(crate) values: Vec<String>,
@@ -207,7 +209,7 @@ impl Target {
 #[async_trait]
 impl Sink for Target {
     fn describe(&self) -> String {
-        "a test target".into()
+        format!("a test target{}", self.lock().address)
     }
 
     fn keeps_last_value(&self) -> bool {

@@ -69,39 +69,76 @@ async fn idle_sink_writes_again_what_its_target_has_lost() {
     until("the records are written again", || target.numbers() == up_to(100)).await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn lost_offset_is_reported_without_a_write_and_a_table_is_filled_again() {
-    for (is_exact, keeps_last_value, rewritten) in [(true, true, 50), (true, false, 0), (false, true, 0)] {
-        let builder = if is_exact {
-            StreamsBuilder::exact()
+/// Publishes 50 records, and returns an empty target of the same kind at `address`.
+async fn replace_target(env: &TestEnv, stores_offsets: bool, address: &'static str) -> Target {
+    let target = || {
+        if stores_offsets {
+            Target::with_offsets()
         } else {
-            StreamsBuilder::like_kafka_streams()
-        };
-        builder.stream::<String, String>("in").to("out");
-        let (env, target) = (TestEnv::new(), Target::with_offsets());
-        target.lock().keeps_last_value = keeps_last_value;
-        env.write(0..50);
-        env.run(env.app("a").sink("out", target.clone())).await;
-        target.lock().values.clear();
-        target.lock().offsets.as_mut().unwrap().clear();
-        let app = start_app(
-            env.app("a").sink("out", target.clone()),
-            &env.cluster,
-            builder.build().unwrap(),
-        )
-        .await;
-        until("the loss is reported", || {
-            app.metrics_handle()
-                .report()
-                .connectors
-                .iter()
-                .any(|part| part.errors > 0)
-        })
-        .await;
-        until("the records are written", || target.numbers().len() >= rewritten).await;
-        close(app).await;
-        assert_eq!(target.numbers(), up_to(rewritten));
+            Target::default()
+        }
+    };
+    env.write(0..50);
+    env.run(env.app("a").sink("out", target())).await;
+    let empty = target();
+    empty.lock().address = address;
+    empty
+}
+
+/// Whether the target stores offsets, and the address of its replacement.
+const REPLACEMENTS: [(bool, &str); 3] = [(true, " elsewhere"), (false, " elsewhere"), (true, "")];
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_replaced_table_is_filled_again_once() {
+    for (stores_offsets, address) in REPLACEMENTS {
+        let env = TestEnv::new();
+        let target = replace_target(&env, stores_offsets, address).await;
+        target.lock().keeps_last_value = true;
+        for n in 50..52 {
+            env.write([n]);
+            env.run(env.app("a").sink("out", target.clone())).await;
+            assert_eq!(target.numbers(), up_to(n + 1));
+        }
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_sink_pauses_at_any_other_replaced_target_until_the_gap_is_accepted() {
+    for (stores_offsets, address) in REPLACEMENTS {
+        let env = TestEnv::new();
+        let target = replace_target(&env, stores_offsets, address).await;
+        let app = || {
+            env.app("a")
+                .sink("out", SinkOptions::new(target.clone()).pause_on_failure(true))
+        };
+        env.write([50]);
+        let first = env.start(app()).await;
+        until_paused(&first, "lacks").await;
+        close(first).await;
+        let second = env.start(app()).await;
+        until_paused(&second, "--to-current").await;
+        assert_eq!(target.numbers(), up_to(0));
+        // Kafka's tool commits offsets without metadata.
+        let mut offsets = env.cluster.committed_offsets("app-sink-out");
+        offsets
+            .iter_mut()
+            .for_each(|offset| offset.metadata = Default::default());
+        support::commit_offsets(&env.cluster, "app-sink-out", &offsets);
+        second.until_caught_up(TIMEOUT).await.unwrap();
+        close(second).await;
+        assert_eq!(target.numbers(), [50]);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_target_that_has_moved_with_its_offsets_continues() {
+    let (env, target) = (TestEnv::new(), Target::with_offsets());
+    for (n, address) in ["", " elsewhere"].into_iter().enumerate() {
+        target.lock().address = address;
+        env.write([n]);
+        env.run(env.app("a").sink("out", target.clone())).await;
+    }
+    assert_eq!(target.numbers(), up_to(2));
 }
 
 struct CountAndFail(AtomicUsize);

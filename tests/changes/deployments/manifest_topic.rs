@@ -6,6 +6,7 @@ use std::sync::{
 };
 
 use millstream::{
+    TopologyChanges,
     cluster::{Admin, Cluster, ClusterError, ErrorClass, GroupAdmin, Result},
     internal::cluster::{ClassicMember, Consumer, ConsumerConfig, GroupClient, Producer, ProducerConfig, Waker},
     prelude::*,
@@ -147,7 +148,7 @@ impl Cluster for HookedCluster {
 }
 
 #[tokio::test]
-async fn an_application_that_may_not_read_or_write_its_manifest_runs() {
+async fn an_application_that_may_not_read_or_write_its_manifest_runs_only_with_always() {
     for denied in [Client::Consumer, Client::Producer] {
         let (env, t) = run_first_version(GroupProtocol::Streams).await;
         if denied == Client::Producer {
@@ -159,7 +160,14 @@ async fn an_application_that_may_not_read_or_write_its_manifest_runs() {
         };
         env.write("in", [("ann", 1, t)]);
         let cluster = HookedCluster(env.cluster.clone(), Arc::new(deny));
-        let app = env.app().start_on(cluster, windowed("clicks", 1, t)).await.unwrap();
+        let refused = env.app().start_on(cluster.clone(), windowed("clicks", 1, t)).await;
+        let error = refused.unwrap_err().to_string();
+        assert!(
+            error.contains(MANIFEST) && error.contains("TopologyChanges::Always"),
+            "{error}"
+        );
+        let app = env.app().topology_changes(TopologyChanges::Always);
+        let app = app.start_on(cluster, windowed("clicks", 1, t)).await.unwrap();
         app.until_caught_up(env.time_left()).await.unwrap();
         assert_eq!(env.values("out", "ann@0"), [1, 2]);
         assert_eq!(manifests(&env).len(), usize::from(denied == Client::Consumer));
@@ -229,9 +237,9 @@ async fn the_tasks_of_a_new_application_wait_for_its_manifest() {
 }
 
 #[tokio::test]
-async fn manifest_outage_stops_a_changed_version_but_not_one_without_a_manifest() {
+async fn manifest_outage_stops_a_changed_version_and_holds_the_tasks_of_one_without_a_manifest() {
     let (env, t) = run_first_version(GroupProtocol::Streams).await;
-    let (cluster, _) = with_outage(&env);
+    let (cluster, is_down) = with_outage(&env);
     let start = |version| env.app().startup_timeout(seconds(1)).start_on(cluster.clone(), version);
     let stateless = topology(|builder| builder.stream::<String, i64>("in").to("out"));
     let error = start(stateless).await.err().unwrap().to_string();
@@ -241,6 +249,8 @@ async fn manifest_outage_stops_a_changed_version_but_not_one_without_a_manifest(
     );
     env.delete(MANIFEST);
     let app = start(windowed("clicks", 1, t)).await.unwrap();
+    app.until_running(seconds(1)).await.unwrap_err();
+    is_down.store(false, Relaxed);
     app.until_running(env.time_left()).await.unwrap();
 }
 
@@ -270,6 +280,66 @@ async fn a_delayed_manifest_is_not_recorded_once_the_previous_version_is_back() 
         let error = changed.unwrap_err();
         assert!(error.message().contains("the other version is running"), "{error}");
         assert_eq!(manifests(&env).len(), 1);
+    }
+}
+
+/// A classic group leaves this manifest until the instance has a task.
+#[tokio::test]
+async fn a_change_whose_manifest_is_refused_processes_nothing() {
+    for protocol in PROTOCOLS {
+        let (env, t) = run_first_version(protocol).await;
+        let deny = |client| match client {
+            Client::Producer => Err(ClusterError::new(ErrorClass::Fatal, 29, "TOPIC_AUTHORIZATION_FAILED")),
+            Client::Consumer => Ok(()),
+        };
+        env.write("in", [("bob", 1, t)]);
+        let copy = topology(|builder| builder.stream::<String, i64>("in").to("out"));
+        let error = match (env
+            .app()
+            .start_on(HookedCluster(env.cluster.clone(), Arc::new(deny)), copy))
+        .await
+        {
+            Ok(app) => crate::support::error_of(&app).await,
+            Err(error) => error,
+        };
+        assert!(error.message().contains("could not record the manifest"), "{error}");
+        assert_eq!(env.values("out", "bob"), [0; 0]);
+    }
+}
+
+/// The previous version fills the store after the last look at the group, while the manifest is on its way.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_slow_manifest_does_not_admit_a_change_beside_the_previous_version() {
+    use ProcessingGuarantee::{AtLeastOnce, ExactlyOnce};
+    for (guarantee, keeps_running) in [(ExactlyOnce, true), (ExactlyOnce, false), (AtLeastOnce, true)] {
+        let (env, second) = (TestEnv::new(&["in", "out"], 1), tempfile::tempdir().unwrap());
+        let (t, is_first, gate) = (ago(HOUR), AtomicBool::new(true), Arc::new(Barrier::new(2)));
+        env.run_with_protocol(GroupProtocol::Classic, windowed("clicks", 1, t))
+            .await;
+        let held = gate.clone();
+        let hold = move |client| {
+            if client == Client::Producer && is_first.swap(false, Relaxed) {
+                held.wait();
+                held.wait();
+            }
+            Ok(())
+        };
+        let changed = env.app().state_dir(second.path()).processing_guarantee(guarantee);
+        let cluster = HookedCluster(env.cluster.clone(), Arc::new(hold));
+        let changed = tokio::spawn((changed.startup_timeout(seconds(2))).start_on(cluster, windowed("clicks", 2, t)));
+        gate.wait();
+        env.write("in", [("ann", 1, t)]);
+        let previous = crate::support::caught_up_app(env.app(), &env.cluster, windowed("clicks", 1, t)).await;
+        let mut previous = Some(previous);
+        if let Some(app) = previous.take_if(|_| !keeps_running) {
+            env.close(app).await.unwrap();
+        }
+        gate.wait();
+        let error = changed.await.unwrap().unwrap_err();
+        assert_eq!(error.kind(), millstream::ErrorKind::TopologyChanged, "{error}");
+        if guarantee == ExactlyOnce {
+            assert_eq!((manifests(&env).len(), env.cluster.open_transactions().len()), (1, 0));
+        }
     }
 }
 

@@ -26,7 +26,7 @@ use kafka_protocol::{
     protocol::StrBytes,
 };
 use millstream_cluster::{
-    Admin, ErrorClass, Isolation, Result, TopicId, TopicInfo, TopicPartition,
+    Admin, ErrorClass, Isolation, Replication, Result, TopicId, TopicInfo, TopicPartition,
     internal::{Throttling, codes::*},
 };
 use tokio::sync::Mutex;
@@ -146,19 +146,16 @@ async fn partition_counts(pool: &mut Pool, topics: &[String]) -> Result<Vec<(Str
     Ok(counts)
 }
 
-/// Returns the topics that have a partition with a single replica, if the cluster has several brokers.
-async fn single_replicas(pool: &mut Pool, topics: &[String]) -> Result<Vec<String>> {
+async fn replication(pool: &mut Pool, topics: &[String]) -> Result<Replication> {
     let metadata = pool.metadata(topics.iter().map(String::as_str)).await?;
-    if metadata.brokers.len() < 2 {
-        return Ok(Vec::new());
-    }
-    let unreplicated = metadata
-        .topics
-        .iter()
-        .filter(|topic| topic.partitions.iter().any(|p| p.replica_nodes.len() == 1));
-    Ok(unreplicated
-        .filter_map(|t| t.name.as_ref().map(|name| name.to_string()))
-        .collect())
+    let replicas = metadata.topics.iter().filter_map(|topic| {
+        let fewest = topic.partitions.iter().map(|p| p.replica_nodes.len()).min()?;
+        Some((topic.name.as_ref()?.to_string(), fewest))
+    });
+    Ok(Replication {
+        brokers: metadata.brokers.len(),
+        replicas: replicas.collect(),
+    })
 }
 
 async fn unwritable_topics(pool: &mut Pool, topics: &[String]) -> Result<Vec<String>> {
@@ -440,9 +437,9 @@ impl Admin for WireAdmin {
         })
     }
 
-    fn single_replicas(&mut self, topics: &[String], timeout: Duration) -> Result<Vec<String>> {
+    fn replication(&mut self, topics: &[String], timeout: Duration) -> Result<Replication> {
         self.run(timeout, topics.to_vec(), move |pool, topics| {
-            single_replicas(pool, topics).boxed()
+            replication(pool, topics).boxed()
         })
     }
 

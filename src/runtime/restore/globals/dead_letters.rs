@@ -1,20 +1,14 @@
 //! Writes the dead letters of the global thread. If a source has its own dead-letter topic, each dead letter is written
 //! exactly [once](super::once). Otherwise every instance writes its own copy, without a transaction.
 //!
-//! If a dead letter cannot be written, the error is logged and the instance keeps running. No data is lost, because the
-//! failed record is still in the global topic.
+//! If a dead letter still cannot be written after some retries, the instance stops. Its stores have not committed the failed
+//! record then, so the next start writes the letter.
 
-use std::{
-    cell::{Cell, RefCell},
-    fmt::Display,
-    rc::Rc,
-    sync::Arc,
-    time::Duration,
-};
+use std::{cell::RefCell, rc::Rc, sync::Arc, time::Duration};
 
 use super::{
     GlobalThreadFactory,
-    once::{DeadLetter, ExactlyOnceWriter},
+    once::{BACKOFF, DeadLetter, ExactlyOnceWriter, MAX_ATTEMPTS, retriable_error},
 };
 use crate::{
     cluster::{
@@ -22,69 +16,100 @@ use crate::{
         internal::{ProducerConfig, Step},
     },
     dsl::internal::{Collector, CollectorError, OutgoingRecord, SinkTopic, send_dead_letter},
+    error::{self, Error, ErrorKind},
     metrics::counters::add,
     task::{Output, SizeLimits, TaskCollector, order::Stamper},
 };
 
 pub(super) struct DeadLetters {
     factory: GlobalThreadFactory,
-    /// Created for the first dead letter, and again after an error.
-    producer: RefCell<Option<(Rc<Output>, TaskCollector)>>,
     once: RefCell<ExactlyOnceWriter>,
-    /// True while `fall_back` runs, so that `send` does not queue the dead letters for a transaction again.
-    falls_back: Cell<bool>,
+    copies: RefCell<CopyWriter>,
 }
 
 impl DeadLetters {
     pub(super) fn new(factory: GlobalThreadFactory) -> Self {
         Self {
             factory,
-            producer: RefCell::default(),
             once: RefCell::default(),
-            falls_back: Cell::new(false),
+            copies: RefCell::default(),
         }
     }
 
-    /// Sends the pending dead letters without a transaction, because duplicates are better than a loss.
-    fn fall_back(&self, error: &dyn Display) {
-        tracing::warn!(
-            %error,
-            "could not write the dead letters of a global table in a transaction, so each instance may write a copy; check \
-             the ACLs of the group and the transactional ID {}-global-dead-letters",
-            self.factory.blueprint.config.application_id
-        );
-        self.falls_back.set(true);
-        let letters = std::mem::take(&mut self.once.borrow_mut().letters);
-        for letter in letters {
-            send_dead_letter(self, letter.record()).unwrap_or_else(|error| warn(&error));
-        }
-        self.falls_back.set(false);
-    }
-
-    /// Returns whether the dead letter is written exactly once. This requires its source's own dead-letter topic.
-    fn is_written_once(&self, letter: &DeadLetter) -> bool {
-        let topics = self.factory.blueprint.topology.plan().dead_letter_topics();
-        !self.falls_back.get() && topics.iter().any(|(_, source)| **source == *letter.source_topic())
-    }
-
-    /// Continues writing the pending dead letters. Returns true once no dead letter is in flight.
-    pub(super) fn poll_flush(&self, now: Duration) -> bool {
-        let polled = self.once.borrow_mut().poll(&self.factory, now);
-        match polled {
+    /// Continues writing the pending dead letters. Returns true once all are written.
+    pub(super) fn poll_flush(&self, now: Duration) -> error::Result<bool> {
+        let (mut once, mut copies) = (self.once.borrow_mut(), self.copies.borrow_mut());
+        match once.poll(&self.factory, now) {
             Ok(Step::Done(())) => {}
-            Ok(Step::Pending) => return false,
-            Err(error) => self.fall_back(&error),
-        }
-        let mut producer = self.producer.borrow_mut();
-        match producer.as_ref().map(|(output, _)| output.poll_flush()) {
-            Some(Ok(Step::Pending)) => return false,
-            Some(Err(error)) => {
-                warn(&error);
-                *producer = None;
+            Ok(Step::Pending) => return Ok(false),
+            Err(error) => {
+                tracing::warn!(
+                    %error,
+                    "could not write the dead letters of a global table in a transaction, so each instance may write a copy; \
+                     check the ACLs of the group and the transactional ID {}-global-dead-letters",
+                    self.factory.blueprint.config.application_id
+                );
+                // Duplicates are better than a loss.
+                copies.letters.append(&mut once.letters);
             }
-            _ => {}
         }
-        true
+        copies.poll(&self.factory, now)
+    }
+}
+
+/// Writes this instance's own copies of dead letters.
+#[derive(Default)]
+struct CopyWriter {
+    letters: Vec<DeadLetter>,
+    /// Created for the first dead letter, and again after an error.
+    producer: Option<(Rc<Output>, TaskCollector)>,
+    /// How many of `letters` that producer has been given.
+    sent: usize,
+    failures: u32,
+    retry_at: Duration,
+}
+
+impl CopyWriter {
+    fn poll(&mut self, factory: &GlobalThreadFactory, now: Duration) -> error::Result<bool> {
+        if self.letters.is_empty() || now < self.retry_at {
+            return Ok(self.letters.is_empty());
+        }
+        match self.step(factory) {
+            Ok(Step::Pending) => Ok(false),
+            Ok(Step::Done(())) => {
+                add(&factory.blueprint.metrics.dead_letters, self.letters.len() as u64);
+                (self.letters, self.sent, self.failures) = (Vec::new(), 0, 0);
+                Ok(true)
+            }
+            Err(error) if self.failures + 1 < MAX_ATTEMPTS => {
+                tracing::debug!(%error, "could not write the dead letters of a global table; retrying");
+                (self.producer, self.sent, self.failures) = (None, 0, self.failures + 1);
+                self.retry_at = now + BACKOFF * self.failures;
+                Ok(false)
+            }
+            Err(error) => {
+                let message = format!("could not write the dead letter of a global table: {error}");
+                let error = Error::new(ErrorKind::Production, message).caused_by(error);
+                let error = self
+                    .letters
+                    .iter()
+                    .take(1)
+                    .fold(error, |error, letter| letter.locate(error));
+                Err(error.advised("check that the dead-letter topic exists and is writable, then start again"))
+            }
+        }
+    }
+
+    fn step(&mut self, factory: &GlobalThreadFactory) -> Result<Step<()>> {
+        let (output, collector) = match &mut self.producer {
+            Some(producer) => producer,
+            none => none.insert(connect(factory, None)?),
+        };
+        for letter in self.letters.iter().skip(self.sent) {
+            send_dead_letter(collector, letter.record()).map_err(|error| retriable_error(&error.to_string()))?;
+        }
+        self.sent = self.letters.len();
+        output.poll_flush()
     }
 }
 
@@ -108,38 +133,18 @@ pub(super) fn connect(
     Ok((output, collector))
 }
 
-fn warn(error: &dyn Display) {
-    tracing::warn!(%error, "could not write the dead letter of a global table; check that the topic exists and is writable");
-}
-
 impl Collector for DeadLetters {
     fn send(&self, record: OutgoingRecord<'_>) -> std::result::Result<(), CollectorError> {
         let SinkTopic::Dynamic(topic) = record.topic else {
             return Err(no_output());
         };
-        if let Some(letter) = DeadLetter::from_record(topic, &record).filter(|letter| self.is_written_once(letter)) {
-            self.once.borrow_mut().letters.push(letter);
-            return Ok(());
+        let letter = DeadLetter::from_record(topic, &record);
+        let topics = self.factory.blueprint.topology.plan().dead_letter_topics();
+        match topics.iter().any(|(_, source)| **source == *letter.source_topic()) {
+            true => self.once.borrow_mut().letters.push(letter),
+            false => self.copies.borrow_mut().letters.push(letter),
         }
-        let connected = self.producer.take().map_or_else(|| connect(&self.factory, None), Ok);
-        let Ok((output, collector)) = connected.inspect_err(|error| warn(error)) else {
-            return Ok(());
-        };
-        if collector
-            .partition_count(record.topic)
-            .inspect_err(|error| warn(error))
-            .is_err()
-        {
-            return Ok(());
-        }
-        let sent = collector.send(record);
-        if let Some(error) = output.error() {
-            warn(&error);
-            return Ok(());
-        }
-        self.producer.replace(Some((output, collector)));
-        // If the dead letter is rejected, the caller truncates it and sends it again.
-        sent.inspect(|()| add(&self.factory.blueprint.metrics.dead_letters, 1))
+        Ok(())
     }
 
     fn partition_count(&self, _: SinkTopic<'_>) -> std::result::Result<i32, CollectorError> {

@@ -331,7 +331,7 @@ impl GlobalStoreLoader {
         let is_caught_up = self.has_seen_end && self.inputs.iter().all(|i| i.at_end);
         let recorded_catch_up_time = is_caught_up && self.state.state().is_whole_at_ms(now.wall_ms);
         self.needs_commit |= made_progress || recorded_catch_up_time;
-        if self.needs_commit && self.dead_letters.poll_flush(now.elapsed) {
+        if self.needs_commit && self.dead_letters.poll_flush(now.elapsed)? {
             self.needs_commit = false;
             self.graph.flush_caches().map_err(|e| processing_error(*e))?;
             self.state.commit().map_err(|e| store_error(e, "written"))?;

@@ -12,14 +12,15 @@ use crate::{
         internal::{GroupClient, GroupIdentity, GroupRequest, GroupResponse, RequestId, Step},
     },
     dsl::internal::{IntoOrdered, OutgoingRecord, SinkTopic, send_dead_letter},
+    error::Error,
     metrics::counters::add,
     state::Headers,
     task::{Output, TaskCollector},
 };
 
-const MAX_ATTEMPTS: u32 = 6;
+pub(super) const MAX_ATTEMPTS: u32 = 6;
 /// The backoff per failure so far. Waiting lets the instance that fenced this writer finish its transaction.
-const BACKOFF: Duration = Duration::from_millis(100);
+pub(super) const BACKOFF: Duration = Duration::from_millis(100);
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A dead letter that has not been written yet.
@@ -34,21 +35,31 @@ pub(super) struct DeadLetter {
 }
 
 impl DeadLetter {
-    /// Copies a dead letter. Returns `None` if its headers do not identify the source record.
-    pub(super) fn from_record(topic: &str, record: &OutgoingRecord<'_>) -> Option<Self> {
+    /// Copies a dead letter. Its source topic is empty if the headers do not identify the source record.
+    pub(super) fn from_record(topic: &str, record: &OutgoingRecord<'_>) -> Self {
         let header = |name: &str| {
             let value = record.headers.last(&format!("__streams.errors.{name}"))?.value?;
             String::from_utf8(value.to_vec()).ok()
         };
-        Some(Self {
-            source: TopicPartition::new(header("topic")?, header("partition")?.parse().ok()?),
-            offset: header("offset")?.parse().ok()?,
+        let place = || {
+            let source = TopicPartition::new(header("topic")?, header("partition")?.parse().ok()?);
+            Some((source, header("offset")?.parse().ok()?))
+        };
+        let (source, offset) = place().unwrap_or_else(|| (TopicPartition::new("", -1), -1));
+        Self {
+            source,
+            offset,
             topic: topic.to_owned(),
             key: record.key.map(<[u8]>::to_vec),
             value: record.value.map(<[u8]>::to_vec),
             timestamp: record.timestamp,
             headers: record.headers.clone(),
-        })
+        }
+    }
+
+    /// Adds the place of the failed record to an error.
+    pub(super) fn locate(&self, error: Error) -> Error {
+        (error.at(self.source.topic.clone(), self.source.partition)).offset(self.offset)
     }
 
     pub(super) fn source_topic(&self) -> &str {
@@ -191,6 +202,6 @@ fn next_offsets(letters: &[DeadLetter]) -> BTreeMap<TopicPartition, i64> {
         .into_map()
 }
 
-fn retriable_error(message: &str) -> ClusterError {
+pub(super) fn retriable_error(message: &str) -> ClusterError {
     ClusterError::new(ErrorClass::Retry, 0, message)
 }

@@ -143,7 +143,9 @@ impl TaskLogMetadata<'_> {
             _ => evidence.holds_input && !evidence.has_offsets && !evidence.local_is_current,
         };
         let has_no_affected_records = first == end && last.is_none_or(|last| last >= first);
-        if self.has_state && (had_offset || implies_earlier_offset) && !has_no_affected_records {
+        // Without state, only the output is affected, and the user may have chosen what happens to that.
+        let is_harmful = self.has_state || (self.guards_offsets && log.policy.is_none());
+        if is_harmful && (had_offset || implies_earlier_offset) && !has_no_affected_records {
             MissingOffsetCause::Lost(last)
         } else if !had_offset && covered.is_some() {
             MissingOffsetCause::Recreated
@@ -169,7 +171,7 @@ impl TaskLogMetadata<'_> {
                 .bounds
                 .get(&input.partition)
                 .and_then(|&(first, end)| match input.reset {
-                    OffsetReset::Earliest => self.has_state.then_some(first),
+                    OffsetReset::Earliest => self.guards_offsets.then_some(first),
                     OffsetReset::Latest => Some(end),
                     OffsetReset::ByDuration(_) => Some(input.since.unwrap_or(end)),
                     OffsetReset::None => None,

@@ -37,6 +37,11 @@ pub(in crate::runtime) fn has_state(topology: &Topology) -> bool {
     topology.subtopologies().iter().any(|s| !s.stores.is_empty())
 }
 
+/// Returns whether a lost offset must be noticed, because reading input again would corrupt state or repeat exact output.
+pub(in crate::runtime) fn guards_offsets(topology: &Topology) -> bool {
+    has_state(topology) || topology.event_time().is_exact()
+}
+
 pub(crate) struct TopicIds(BTreeMap<String, Option<LogId>>);
 
 impl TopicIds {
@@ -84,6 +89,7 @@ pub(in crate::runtime) struct TaskLogMetadata<'a> {
     request: &'a OpenRequest,
     subtopology: &'a Subtopology,
     has_state: bool,
+    guards_offsets: bool,
     cluster: u32,
     ids: TopicIds,
     /// The lineage of each input whose committed offset has one.
@@ -157,6 +163,7 @@ impl<'a> TaskLogMetadata<'a> {
             request,
             subtopology,
             has_state: has_state(&parts.topology),
+            guards_offsets: guards_offsets(&parts.topology),
             cluster,
             ordered_ends: match parts.topology.event_time().ordering_slack() {
                 Some(_) => ordered_ends(admin, subtopology, inputs, cluster)?,

@@ -15,7 +15,7 @@ use crate::{
     error::{Error, ErrorKind},
     runtime::{
         io::{
-            manifests::{ManifestReader, ManifestWriter},
+            manifests::{ManifestReader, ManifestWriter, Phase},
             retry::{BACKOFF, Failure, POLL},
         },
         shared::{blueprint::Blueprint, preparations::non_rolling_change},
@@ -40,11 +40,14 @@ impl ManifestCheck {
     /// Returns `None` once tasks may start, or else the backoff before the next step.
     pub(super) fn step(&mut self, admin: &mut dyn Admin, now: Duration) -> Option<Duration> {
         let b = &self.blueprint;
-        if let Some(writer) = self.writer.as_mut().filter(|writer| !writer.is_written) {
-            return writer.step(admin, now).or(writer.is_written.then_some(Duration::ZERO));
-        }
         if b.stop.requested() {
             return Some(BACKOFF);
+        }
+        if let Some(writer) = self.writer.as_mut().filter(|writer| writer.phase != Phase::Written) {
+            return match writer.step(admin, now) {
+                Ok(pause) => pause.or((writer.phase == Phase::Written).then_some(Duration::ZERO)),
+                Err(error) => self.fail(error),
+            };
         }
         let error = match self.reader.read(&*b.cluster, admin, &b.config.application_id) {
             Ok(stored) => self.conflict(stored.get()?)?,
@@ -55,8 +58,13 @@ impl ManifestCheck {
             }
             Err(Failure::Pending(_) | Failure::Unfinished(_)) => return Some(POLL),
         };
-        b.state.fail(error);
-        b.stop.request();
+        self.fail(error)
+    }
+
+    /// Stops the instance, and keeps holding its tasks back.
+    fn fail(&self, error: Error) -> Option<Duration> {
+        self.blueprint.state.fail(error);
+        self.blueprint.stop.request();
         Some(BACKOFF)
     }
 

@@ -1,4 +1,4 @@
-//! Warns if the loss of one broker would lose state.
+//! Warns if the loss of one broker would lose state, as with the topics of an earlier release or `replication_factor(1)`.
 
 use super::REQUEST_TIMEOUT;
 use crate::{cluster::Admin, dsl::topology::Topology};
@@ -23,8 +23,11 @@ impl ReplicationCheck {
         if changelogs.is_empty() {
             return;
         }
-        let unreplicated_topics = match admin.single_replicas(&changelogs, REQUEST_TIMEOUT) {
-            Ok(unreplicated_topics) => unreplicated_topics,
+        let unreplicated_topics = match admin.replication(&changelogs, REQUEST_TIMEOUT) {
+            Ok(found) => {
+                let is_exposed = |(_, replicas): &(String, usize)| *replicas == 1 && found.brokers > 1;
+                Vec::from_iter(found.replicas.into_iter().filter(is_exposed).map(|(topic, _)| topic))
+            }
             Err(error) => {
                 tracing::debug!(%error, "could not look up the replication factor of changelogs");
                 return;
@@ -32,8 +35,8 @@ impl ReplicationCheck {
         };
         if !unreplicated_topics.is_empty() {
             tracing::warn!(
-                "changelogs with one replica: {}. Losing one broker would lose state: set replication_factor before \
-                 the first start, or give the topics more replicas with kafka-reassign-partitions",
+                "changelogs with one replica: {}. Losing one broker would lose state: give the topics more replicas \
+                 with kafka-reassign-partitions",
                 unreplicated_topics.join(", ")
             );
         }

@@ -86,7 +86,7 @@ impl StateMove<'_> {
         self.check_completeness(&old, exposures).await?;
         let (growths, mut resent) = (self.growths(&old)?, Resent::new());
         let (mut stores, mut offsets) = (Vec::new(), Vec::new());
-        let mut topics = Topic::of_topology(topology, &description, &config.application_id);
+        let mut topics = Topic::of_topology(topology, &description, config);
         for (n, part) in topology.subtopologies().iter().enumerate() {
             let is_own = |name: &String| {
                 description.subtopologies[n]
@@ -121,7 +121,7 @@ impl StateMove<'_> {
     async fn check_completeness(&mut self, old: &Inventory, exposures: BTreeSet<Exposure>) -> AttemptResult {
         let (mut config, now_ms) = (self.session.config.clone(), self.session.timer.now().wall_ms);
         self.from.clone_into(&mut config.application_id);
-        let topics = Topic::of_topology(self.topology, &describe(self.topology, &config), self.from);
+        let topics = Topic::of_topology(self.topology, &describe(self.topology, &config), &config);
         let changelogs = topics.into_iter().filter(|topic| topic.kind == Kind::Changelog);
         let completeness = Completeness::new(&config, changelogs, exposures, move || now_ms);
         let (session, committed) = (&mut self.session, Vec::from_iter(old.committed.values().cloned()));

@@ -5,7 +5,8 @@
 //! to a *backup group*, where an instance finds them after a crash or a concurrent start. The backup group is deleted
 //! only after the new group has all the offsets.
 //!
-//! Start-up also fails if there is state but no committed offset, because the input would be processed twice.
+//! Start-up also fails if there is no committed offset, but state or the manifest of an exact application, because the
+//! input would be processed twice.
 
 use super::{Action, CHANGES_DISABLED, Context, Plan, changed, format_list, review::Review, risks::holds_results};
 use crate::{
@@ -97,6 +98,8 @@ pub(super) fn prepare(review: &Review<'_>, changes: Option<Changes>, plan: &mut 
         plan.actions.push(Action::RestoreOffsets);
     } else if config.group.is_classic() || facts.group.is_none() {
         check_offsets(review, plan)?;
+    } else {
+        plan.rejections.extend(repeated_output(review)?);
     }
     Ok(())
 }
@@ -110,7 +113,8 @@ fn check_offsets(review: &Review<'_>, plan: &mut Plan) -> Known {
         ..
     } = review.cx;
     let changelogs = Vec::from_iter(review.new.stores.values().filter_map(|store| store.changelog_topic()));
-    if changelogs.is_empty() || facts.has_offsets.ok_or(Unknown::HasOffsets)? {
+    let needs_offsets = !changelogs.is_empty() || topology.event_time().is_exact();
+    if !needs_offsets || facts.has_offsets.ok_or(Unknown::HasOffsets)? {
         return Ok(());
     }
     facts.require_bounds(changelogs.iter().copied())?;
@@ -119,6 +123,7 @@ fn check_offsets(review: &Review<'_>, plan: &mut Plan) -> Known {
         with_rows.extend(facts.has_records(Some(topic))?.then_some(&**topic));
     }
     if with_rows.is_empty() {
+        plan.rejections.extend(repeated_output(review)?);
         plan.actions
             .extend(source_read_from_earliest(topology).map(Action::CommitStartOffset));
         return Ok(());
@@ -131,6 +136,47 @@ fn check_offsets(review: &Review<'_>, plan: &mut Plan) -> Known {
     );
     plan.rejections.push(Error::new(ErrorKind::OffsetsLost, message));
     Ok(())
+}
+
+/// Returns an error if an exact application has outlived its offsets, and would read a source from its start by default.
+///
+/// The manifest is the evidence, because it is written only after a start offset, or by a member of the group.
+fn repeated_output(review: &Review<'_>) -> Known<Option<Error>> {
+    let Context { topology, facts, .. } = review.cx;
+    let has_run = topology.event_time().is_exact() && review.has_manifest();
+    if !has_run || facts.has_offsets.ok_or(Unknown::HasOffsets)? || facts.has_members()? {
+        return Ok(None);
+    }
+    // Deleting the group and the internal topics is a reset.
+    let internal = review.old.internal_topics();
+    facts.require_bounds(internal.iter().copied())?;
+    let mut is_reset = !internal.is_empty();
+    for topic in internal {
+        is_reset &= !facts.exists(topic)?;
+    }
+    let (parts, mut repeated) = (topology.subtopologies().iter(), Vec::new());
+    for (source, _) in parts
+        .flat_map(|s| s.sources.iter().zip(&s.resets))
+        .filter(|(_, reset)| reset.is_none())
+    {
+        if let TopicRef::External(name) = source
+            && facts.has_records(Some(&name.to_string()))?
+        {
+            repeated.push(name.to_string());
+        }
+    }
+    let message = format!(
+        "the application has run before, but its group {} has no committed offset: the offsets have expired, or the group \
+         or its input was deleted. It would write the output for all records of {} again",
+        review.cx.config.application_id,
+        format_list(repeated.iter())
+    );
+    Ok((!is_reset && !repeated.is_empty()).then(|| {
+        Error::new(ErrorKind::OffsetsLost, message).advised(
+            "choose where to continue with kafka-consumer-groups --reset-offsets, or with Consumed::offset_reset on these \
+             sources; or start over with `millstream reset`",
+        )
+    }))
 }
 
 fn source_read_from_earliest(topology: &Topology) -> Option<String> {

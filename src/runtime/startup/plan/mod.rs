@@ -25,6 +25,7 @@ use review::Review;
 
 use super::{
     facts::{Facts, Known, Unknown},
+    session::Offsets,
     version::Registration,
 };
 use crate::{
@@ -74,8 +75,8 @@ pub(super) struct Plan {
     pub(super) rejections: Vec<Error>,
     /// Why other instances must stop first, and how long to wait for that.
     pub(super) wait: Option<(Error, Duration)>,
-    /// Whether a change rules out a rolling upgrade.
-    pub(super) needs_empty_group: bool,
+    /// If a change rules out a rolling upgrade, the offsets of the empty group with which it was accepted.
+    pub(super) empty_group: Option<Offsets>,
     /// Whether a change is accepted only because its store is empty and the group has no members.
     pub(super) assumes_no_other_version: bool,
     /// The generation of the stored manifest, or zero.
@@ -106,7 +107,7 @@ pub(super) fn plan(cx: Context<'_>) -> Known<Plan> {
         actions: Vec::from_iter((!cx.connectors.is_empty()).then_some(Action::CreateConnectorTopics)),
         rejections: cx.connectors.missing_partitions(&cx.facts.counts).collect(),
         wait: None,
-        needs_empty_group: false,
+        empty_group: None,
         assumes_no_other_version: false,
         generation: 0,
         whole_since: BTreeMap::new(),

@@ -3,10 +3,10 @@
 use super::{Action, Plan, review::Review, risks::input_offset_sum};
 use crate::{
     dsl::internal::manifest::{self, Retired},
-    error::ErrorKind,
+    error::{Error, ErrorKind},
     runtime::{
-        io::manifests::{StoredManifest, UnrecordedManifest},
-        startup::facts::{Known, Unknown, has_processed},
+        io::manifests::{ACCESS_ADVICE, StoredManifest, UnrecordedManifest},
+        startup::facts::{Known, Unknown},
     },
 };
 
@@ -19,6 +19,9 @@ pub(super) fn record_manifest(review: &Review<'_>, plan: &mut Plan) -> Known {
     plan.warnings.extend(found.losses);
     plan.changes.extend(found.beginnings);
     let is_stateless = new.internal_topics().is_empty() && new.stores.is_empty() && new.history.is_empty();
+    // An exact application needs its manifest to notice that its offsets have expired.
+    let is_unneeded = is_stateless && !new.exact && old.stores.is_empty() && plan.exposures.is_empty();
+    let is_optional = review.accepts_all() && !review.has_manifest() && !new.exact;
     let may_be_rejected = match review.stored {
         StoredManifest::Manifest(stored)
             if stored.agrees_with(new)
@@ -29,14 +32,18 @@ pub(super) fn record_manifest(review: &Review<'_>, plan: &mut Plan) -> Known {
         // Record a change that rules out a rolling upgrade immediately. Otherwise the next instance of this version
         // would compare itself with the old manifest, and wait for this instance to leave.
         StoredManifest::Manifest(_) => review.has_other_topics() && review.non_rolling_change().is_none(),
-        _ if is_stateless && old.stores.is_empty() && plan.exposures.is_empty() => return Ok(()),
+        _ if is_unneeded => return Ok(()),
         StoredManifest::Nothing => facts.has_members()?,
         StoredManifest::Forbidden => {
-            plan.add_hazard(ErrorKind::Configuration, format!(
+            let message = format!(
                 "could not read the manifest, so changed operator settings go unnoticed; grant the ACLs CREATE, READ \
                  and WRITE on the topic {}",
                 manifest::topic(&cx.config.application_id)
-            ));
+            );
+            match is_optional {
+                true => plan.warnings.push(message),
+                false => (plan.rejections).push(Error::new(ErrorKind::Configuration, message).advised(ACCESS_ADVICE)),
+            }
             return Ok(());
         }
     };
@@ -60,12 +67,8 @@ pub(super) fn record_manifest(review: &Review<'_>, plan: &mut Plan) -> Known {
             manifest.retired.insert(name, entry);
         }
     }
-    let has_run_before = old.generation == 0 && has_processed(facts.offsets()?.values());
     plan.actions.push(Action::RecordManifest {
-        unrecorded: UnrecordedManifest {
-            manifest,
-            has_run_before,
-        },
+        unrecorded: UnrecordedManifest { manifest, is_optional },
         awaits_tasks: may_be_rejected && cx.config.group.is_classic(),
     });
     Ok(())

@@ -200,8 +200,12 @@ fn partitions(topic: &Topic) -> String {
 
 fn describe(topic: &Topic) -> String {
     let (required, preferred) = topic.settings();
+    let replicas = match topic.info.replication_factor {
+        ..=1 => String::new(),
+        count => format!(" and {count} replicas"),
+    };
     let mut line = format!(
-        "{} has {}, requires {}",
+        "{} has {}{replicas}, requires {}",
         topic.name(),
         partitions(topic),
         format_settings(&required)

@@ -66,7 +66,6 @@ impl<'a> Review<'a> {
             plan.rejections.push(changed(format!("{CHANGES_DISABLED}: {all}")));
         }
         let non_rolling_change = self.non_rolling_change();
-        plan.needs_empty_group = non_rolling_change.is_some();
         // Count the members before looking at the data. A member that leaves meanwhile may write more first.
         if let Some(Change { what, .. }) = non_rolling_change
             && facts.has_members()?
@@ -76,6 +75,8 @@ impl<'a> Review<'a> {
             );
             let error = changed(message).advised("stop all its instances, then start this version");
             plan.wait.get_or_insert((error, config.startup_timeout));
+        } else if non_rolling_change.is_some() {
+            plan.empty_group = Some(facts.offsets()?.clone());
         }
         self.check_removed_history(plan)?;
         let at_risk = self

@@ -116,7 +116,7 @@ fn list(cx: Context<'_>, review: Option<&Review<'_>>, plan: &mut Plan) -> Known<
         &config.application_id,
         partitioning::layout(cx, plan).unwrap_or_default(),
     );
-    plan.topics = Topic::of_topology(cx.topology, &plan.description, id);
+    plan.topics = Topic::of_topology(cx.topology, &plan.description, config);
     for topic in &mut plan.topics {
         topic.info.partitions = counts.get(topic.name()).copied().unwrap_or(0);
         topic.take_partitions(&layout.missing);

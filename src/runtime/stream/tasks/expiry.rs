@@ -22,7 +22,7 @@ use crate::{
     },
     dsl::internal::{IntoOrdered, Marks, changes::limit_completeness},
     runtime::{
-        restore::identity::has_state,
+        restore::identity::guards_offsets,
         stream::context::{BACKOFF, ThreadContext},
     },
     task::{CommittedMetadata, Lineage, LogId, LogPosition, Task},
@@ -53,7 +53,7 @@ pub(super) struct OffsetExpiry {
 impl OffsetExpiry {
     pub(super) fn new(cx: &ThreadContext, now: Now) -> Self {
         let sources = cx.topology.subtopologies().iter().flat_map(|s| &s.sources);
-        let sources = sources.filter(|topic| !topic.is_pattern() && has_state(&cx.topology));
+        let sources = sources.filter(|topic| !topic.is_pattern() && guards_offsets(&cx.topology));
         let covered: BTreeMap<_, _> = sources
             .map(|topic| (topic.full_name(&cx.config.application_id).into(), (None, 0)))
             .into_map();

@@ -3,6 +3,8 @@
 //! Other instances may be starting too, so an action that could do harm first checks what it was planned on. After a
 //! retriable failure, as after a crash, the next inspection finds what is left to do.
 
+mod manifest;
+
 use std::{collections::BTreeMap, slice::from_ref, sync::Arc, time::Duration};
 
 use super::{
@@ -12,19 +14,16 @@ use super::{
 };
 use crate::{
     cluster::{
-        Admin, Cluster, GroupDescription, Isolation, OffsetToCommit,
+        Admin, Cluster, ClusterError, GroupDescription, Isolation, OffsetToCommit,
         internal::codes::{THROTTLING_QUOTA_EXCEEDED, UNSUPPORTED_VERSION},
     },
-    dsl::internal::{
-        changes::manifest_of,
-        manifest::{Exposure, Manifest},
-    },
+    dsl::internal::manifest::Exposure,
     error::{Error, ErrorKind},
     runtime::{
         REQUEST_TIMEOUT,
         connectors::ConnectorSetup,
         io::{
-            manifests::{ManifestWriter, UnrecordedManifest},
+            manifests::UnrecordedManifest,
             retry::{AUTHORIZATION_ERRORS, AttemptResult, Failure, is_transient},
             start_metadata,
         },
@@ -64,7 +63,7 @@ pub(super) async fn apply(
             tracing::info!(group, "start-up will {sentence}");
         }
         match action {
-            Action::CreateTopics(topics) => recorded.unrepaired.extend(create_topics(session.admin, topics)?),
+            Action::CreateTopics(topics) => recorded.unrepaired.extend(create_topics(session, topics)?),
             Action::RepairTopics { found, .. } => recorded.unrepaired.extend(topics::repair(session.admin, found)?),
             Action::CreateConnectorTopics => {
                 let created = timer.repeat(|now| connectors.create_topics(session.admin, now));
@@ -94,7 +93,7 @@ pub(super) async fn apply(
                 awaits_tasks: true,
             } => recorded.pending = Some(unrecorded.clone()),
             Action::RecordManifest { unrecorded, .. } => {
-                record_manifest(session, cluster, (plan, unrecorded), &mut recorded).await?
+                manifest::record(session, cluster, (plan, unrecorded), &mut recorded).await?
             }
             Action::RequestMove { topics, found } => request_move(session, topics, found)?,
             Action::RequestOutputTopics(topics) => request_output_topics(session.admin, topics),
@@ -122,11 +121,17 @@ fn require(is_unchanged: bool, group: &str) -> AttemptResult {
     }
 }
 
-/// For its own topics, the group tries again and reports most failures, but a broker that creates a topic makes no concession to a policy.
-fn create_topics(admin: &mut dyn Admin, topics: &[Topic]) -> AttemptResult<Vec<Exposure>> {
+/// For its own topics, the group tries again and reports most failures. But a broker that creates a topic makes no
+/// concession to a policy, and does not know the replicas that start-up has chosen.
+fn create_topics(session: &mut Session<'_>, topics: &[Topic]) -> AttemptResult<Vec<Exposure>> {
     let are_the_groups = (topics.iter()).all(|topic| matches!(topic.kind, Kind::Changelog | Kind::Repartition));
-    match topics::create(admin, topics) {
-        Err(error) if are_the_groups && !rejects_settings(&error) && error.code != THROTTLING_QUOTA_EXCEEDED => {
+    let group_knows_replicas = session.config.group.is_classic() || session.config.default_replicas.is_none();
+    let is_left_to_group = |error: &ClusterError| match error.code {
+        THROTTLING_QUOTA_EXCEEDED => false,
+        code => AUTHORIZATION_ERRORS.contains(&code) || (group_knows_replicas && !rejects_settings(error)),
+    };
+    match topics::create(session.admin, topics) {
+        Err(error) if are_the_groups && is_left_to_group(&error) => {
             tracing::debug!(%error, "could not create the internal topics before joining the group");
             Ok(Vec::new())
         }
@@ -196,51 +201,6 @@ fn commit_start_offset(session: &mut Session<'_>, topic: &str) -> AttemptResult 
         }
         committed => committed,
     }
-}
-
-/// Writes the manifest, and checks that no other version has recorded its own first.
-async fn record_manifest(
-    session: &mut Session<'_>,
-    cluster: &Arc<dyn Cluster>,
-    (plan, own): (&Plan, &UnrecordedManifest),
-    recorded: &mut Recorded,
-) -> AttemptResult {
-    let (timer, config, began) = (session.timer, session.config, session.timer.now());
-    let mut writer = ManifestWriter::new(cluster, &Arc::new(config.clone()), own, began.wall_ms);
-    loop {
-        // An instance of the previous version that has joined since the inspection does not read the manifest again.
-        if plan.needs_empty_group && !writer.is_sent {
-            let group = &config.application_id;
-            require(session.count_members(group)? == 0, group)?;
-        }
-        let Some(pause) = writer.step(session.admin, timer.now().elapsed) else {
-            break;
-        };
-        match own.manifest.generation {
-            // The instance starts anyway and its tasks wait, as for any internal topic that cannot be created yet.
-            1 if writer.is_overdue => {
-                recorded.pending = Some(own.clone());
-                return Ok(());
-            }
-            2.. if timer.now().elapsed >= began.elapsed + config.startup_timeout => {
-                return Err(Failure::Fatal(writer.error()));
-            }
-            _ => timer.pause(pause).await,
-        }
-    }
-    if writer.is_written
-        && let Some(first) = session.manifest(&config.application_id).await?.get()
-    {
-        // The written manifest can list fewer topics without values than the topology has.
-        let declared = Manifest {
-            topics_without_values: manifest_of(&plan.topology, &config.application_id).topics_without_values,
-            ..own.manifest.clone()
-        };
-        require(first.agrees_with(&declared), &config.application_id)?;
-        recorded.generation = first.generation;
-        recorded.whole_since.extend(first.whole_since.clone());
-    }
-    Ok(())
 }
 
 fn request_move(session: &mut Session<'_>, topics: &[String], found: &Offsets) -> AttemptResult {
