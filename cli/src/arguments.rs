@@ -130,9 +130,12 @@ pub(crate) struct Reset {
     /// Also delete the application's local state in this directory; other applications are not affected.
     #[arg(long, value_name = "DIR")]
     pub(crate) state_dir: Option<PathBuf>,
-    /// Delete this internal topic as well, although another application may own it; may be repeated.
+    /// Delete this internal topic as well, although neither the manifest nor the group lists it; may be repeated.
     #[arg(long, value_name = "TOPIC")]
     pub(crate) internal_topic: Vec<String>,
+    /// Reset although the state cannot be rebuilt, because input has been deleted or would be skipped.
+    #[arg(long)]
+    pub(crate) accept_loss: bool,
     /// Only show what would be done.
     #[arg(long)]
     pub(crate) dry_run: bool,

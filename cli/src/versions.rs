@@ -271,6 +271,7 @@ impl Retire {
             from: Begin::Earliest,
             state_dir: self.state_dir.clone(),
             internal_topic: Vec::new(),
+            accept_loss: true,
             dry_run: false,
             yes: true,
         };

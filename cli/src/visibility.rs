@@ -37,22 +37,25 @@ pub(crate) fn has_stream_time(offset: &OffsetToCommit) -> bool {
 
 /// Returns the repartition topics in the latest manifest, and the topics that the tasks with stores depend on.
 fn recorded_inputs(cluster: &dyn Cluster, admin: &mut ClusterAdmin, id: &str) -> Result<BTreeSet<String>> {
-    let ranges = match OffsetRanges::fetch(admin, &manifest::topic(id)) {
-        Err(failure) if failure.exit == Exit::Missing => return Ok(BTreeSet::new()),
-        ranges => ranges?,
-    };
-    let mut latest = Manifest::default();
-    ranges.read_raw(cluster, &ProgressBar::hidden(), &mut |_, record| {
-        if let Ok(manifest) = Manifest::decode(record.value.unwrap_or_default())
-            && manifest.generation >= latest.generation
-        {
-            latest = manifest;
-        }
-        Ok(())
-    })?;
+    let all = manifests(cluster, admin, id)?.into_iter();
+    let latest = all.max_by_key(|manifest| manifest.generation).unwrap_or_default();
     let stores = latest.stores.into_values();
     let of_stores = stores.flat_map(|store| store.sources.into_iter().chain(store.task_inputs));
     Ok(of_stores.chain(latest.repartition_topics).collect())
+}
+
+/// Returns the readable manifests of an application, in the order in which they were written.
+pub(crate) fn manifests(cluster: &dyn Cluster, admin: &mut ClusterAdmin, id: &str) -> Result<Vec<Manifest>> {
+    let ranges = match OffsetRanges::fetch(admin, &manifest::topic(id)) {
+        Err(failure) if failure.exit == Exit::Missing => return Ok(Vec::new()),
+        ranges => ranges?,
+    };
+    let mut all = Vec::new();
+    ranges.read_raw(cluster, &ProgressBar::hidden(), &mut |_, record| {
+        all.extend(Manifest::decode(record.value.unwrap_or_default()).ok());
+        Ok(())
+    })?;
+    Ok(all)
 }
 
 /// Returns the topics in an assignment of the consumer protocol, or `None` if it has another format.

@@ -1,7 +1,7 @@
-//! Chooses the offsets at which a reset application starts, and warns of rows that tables would lose.
+//! Chooses the offsets at which a reset application starts, and finds the state that it could not rebuild from there.
 use std::collections::BTreeMap;
 
-use millstream::cluster::OffsetToCommit;
+use millstream::{cluster::OffsetToCommit, internal::dsl::manifest::Manifest};
 
 use crate::{
     admin::{ClusterAdmin, REQUEST_TIMEOUT},
@@ -41,16 +41,29 @@ pub(super) fn positions(
     Ok(positions)
 }
 
-/// Returns the offset to commit for every partition, and warnings. An offset is needed even for `earliest`. Without
+/// Returns the offset to commit for every partition, and the losses. An offset is needed even for `earliest`. Without
 /// one, the application would apply its own offset reset policy, which may be `latest`.
 pub(super) fn offsets(
     admin: &mut ClusterAdmin,
     positions: &BTreeMap<String, Begin>,
+    manifest: Option<&Manifest>,
     deletes_changelogs: bool,
 ) -> Result<(Vec<OffsetToCommit>, Vec<String>)> {
-    let (mut offsets, mut warnings) = (Vec::new(), Vec::new());
-    for (topic, &begin) in positions {
+    let (mut offsets, mut losses) = (Vec::new(), Vec::new());
+    let stores = || manifest.iter().flat_map(|manifest| manifest.stores.values());
+    // If the group has expired, only the manifest knows what the state was built from.
+    let recorded = stores()
+        .flat_map(|store| &store.sources)
+        .map(|topic| (topic, &Begin::Earliest));
+    for (topic, &begin) in BTreeMap::from_iter(recorded.chain(positions)) {
         let partitions = admin.topics.partitions(std::slice::from_ref(topic), REQUEST_TIMEOUT)?;
+        if partitions.is_empty() {
+            losses.extend(
+                deletes_changelogs
+                    .then(|| format!("{topic} has been deleted, so state derived from it cannot be rebuilt")),
+            );
+            continue;
+        }
         let bounds = admin.offset_bounds(&partitions)?;
         let starts = match begin {
             Begin::Earliest => bounds.iter().map(|(first, _)| Some(*first)).collect(),
@@ -62,32 +75,30 @@ pub(super) fn offsets(
             let offset = start.unwrap_or(end);
             skips |= offset > first;
             truncated |= first > 0;
-            offsets.push(OffsetToCommit::new(partition, offset, ""));
+            offsets.extend((positions.contains_key(topic)).then(|| OffsetToCommit::new(partition, offset, "")));
         }
-        if skips || truncated && deletes_changelogs {
-            warnings.extend(warning(admin, topic, skips));
+        let feeds_state = match manifest {
+            Some(_) => stores().any(|store| store.sources.is_empty() || store.sources.contains(topic)),
+            // A table that is restored from its source topic has no changelog.
+            None => deletes_changelogs || (skips && cleanup_policy(admin, topic).contains("compact")),
+        };
+        if feeds_state && skips {
+            losses.push(format!(
+                "state derived from {topic} would lack the records before the start position; --topic-from {topic}=earliest keeps them"
+            ));
+        } else if feeds_state && truncated && deletes_changelogs && cleanup_policy(admin, topic) != "compact" {
+            losses.push(format!(
+                "the oldest records of {topic} have been deleted, so state derived from them cannot be rebuilt"
+            ));
         }
     }
-    Ok((offsets, warnings))
+    Ok((offsets, losses))
 }
 
-/// Returns a warning about state that the reset may lose. The cluster does not record which topics an application reads
-/// as tables, so compaction is the only hint.
-fn warning(admin: &mut ClusterAdmin, topic: &str, skips: bool) -> Option<String> {
-    // Ignore errors, such as a missing DescribeConfigs ACL. The warning is then less specific.
+/// Returns an empty text if the policy cannot be read, as without the ACL `DESCRIBE_CONFIGS`.
+fn cleanup_policy(admin: &mut ClusterAdmin, topic: &str) -> String {
     let policies = admin
         .topics
         .topic_setting(&[topic.to_owned()], "cleanup.policy", REQUEST_TIMEOUT);
-    let policy = policies.unwrap_or_default().pop().flatten().unwrap_or_default();
-    let loss = format!("loses the rows before the start position; --topic-from {topic}=earliest keeps them");
-    match skips {
-        true if policy.contains("compact") => Some(format!(
-            "{topic} is compacted, so it probably feeds a table, which {loss}"
-        )),
-        true => Some(format!("if {topic} feeds a table, that table {loss}")),
-        false if policy == "compact" => None,
-        false => Some(format!(
-            "the oldest records of {topic} have been deleted; state derived from them cannot be rebuilt"
-        )),
-    }
+    policies.unwrap_or_default().pop().flatten().unwrap_or_default()
 }

@@ -2,6 +2,7 @@
 //!
 //! [`plan`] inspects the application, and [`steps`] applies the plan in an order that is safe to interrupt.
 mod begin;
+mod ownership;
 mod plan;
 mod steps;
 
@@ -12,6 +13,7 @@ use self::plan::Plan;
 use crate::{
     admin::ClusterAdmin,
     arguments::Reset,
+    escape::escape,
     failure::{Exit, Failure, Result},
     terminal::Terminal,
 };
@@ -24,8 +26,15 @@ pub(crate) fn run(cluster: &dyn Cluster, reset_args: &Reset, terminal: &mut Term
         return Err(Failure::new(Exit::Refused, message));
     }
     terminal.print(|| plan.text(), || plan.json())?;
+    let refusal = plan.refusal(reset_args.accept_loss).map(|why| escape(&why));
     if reset_args.dry_run {
+        if let Some(why) = refusal {
+            terminal.line(&format!("this reset would be refused: {why}"))?;
+        }
         return terminal.line("nothing was changed (--dry-run)");
+    }
+    if let Some(why) = refusal {
+        return Err(Failure::new(Exit::Refused, format!("nothing was changed: {why}")));
     }
     terminal.confirm(reset_args.yes)?;
     let mut done = Vec::new();
@@ -73,5 +82,5 @@ pub(crate) fn remove(
     plan.repartition
         .retain(|topic| !keeps_positions || *topic != HistoryPlan::positions_topic(&args.application));
     steps::apply(admin, &plan, &mut |_| {}).map_err(|(step, failure)| failure.during(step))?;
-    Ok(plan.foreign_topics.into_keys().collect())
+    Ok(plan.left.into_keys().collect())
 }

@@ -15,7 +15,10 @@ use millstream::{
     state::{self, StateError},
 };
 
-use super::plan::{Plan, backup_group, progress_group, require_no_members};
+use super::{
+    ownership::INPUT,
+    plan::{Plan, backup_group, progress_group, require_no_members},
+};
 use crate::{
     admin::{ClusterAdmin, REQUEST_TIMEOUT},
     failure::{Exit, Failure, Result},
@@ -75,11 +78,11 @@ fn delete_state(admin: &mut ClusterAdmin, plan: &Plan<'_>) -> Result {
 }
 
 fn record_topics(admin: &mut ClusterAdmin, plan: &Plan<'_>) -> Result {
-    let inputs = plan.begin.iter().map(|o| &*o.partition.topic);
-    let own = plan.repartition.iter().chain(&plan.changelogs).map(String::as_str);
-    let mut topics: Vec<&str> = inputs.chain(own).collect();
+    let inputs = plan.begin.iter().map(|o| (&*o.partition.topic, INPUT));
+    let own = (plan.repartition.iter().chain(&plan.changelogs)).map(|topic| (topic.as_str(), ""));
+    let mut topics: Vec<(&str, &str)> = inputs.chain(own).collect();
     topics.dedup();
-    let offset = |topic: &str| OffsetToCommit::new(TopicPartition::new(topic, 0), 0, "");
+    let offset = |(topic, role): (&str, &str)| OffsetToCommit::new(TopicPartition::new(topic, 0), 0, role);
     let offsets: Vec<OffsetToCommit> = topics.into_iter().map(offset).collect();
     commit_to(admin, &progress_group(&plan.application), &offsets)
 }

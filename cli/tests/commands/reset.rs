@@ -93,7 +93,16 @@ async fn rerun_completes_a_reset_interrupted_at_any_step() {
                 is_committing: false,
             };
             // With `latest`, a reset that lost track of the input topics would start at other offsets.
-            let reset = ["reset", APP, "--yes", "--from", "latest", "--state-dir", state];
+            let reset = [
+                "reset",
+                APP,
+                "--yes",
+                "--from",
+                "latest",
+                "--accept-loss",
+                "--state-dir",
+                state,
+            ];
             let (outcome, text) = command(&faulty, &reset);
             let is_interrupted = match outcome {
                 Ok(exit) => {
@@ -156,7 +165,15 @@ fn reset_keeps_the_topics_of_an_application_with_a_longer_id() {
     for group in [APP, "count-eu"] {
         groups.commit(group, &[offset("lines")], support::TIMEOUT).unwrap();
     }
-    let text = succeed(&cluster, &["reset", APP, "--yes"]);
+    let failure = fail(&cluster, &["reset", APP, "--yes"]);
+    assert_eq!((failure.exit, cluster.topics().len()), (Exit::Refused, 5), "{failure}");
+    assert!(failure.message.contains("count-x-changelog") && !failure.message.contains("count-eu"));
+    succeed(&cluster, &["reset", APP, "--yes", "--internal-topic", "none"]);
+    assert_eq!(cluster.topics().len(), 5);
+    let text = succeed(
+        &cluster,
+        &["reset", APP, "--yes", "--internal-topic", "count-x-changelog"],
+    );
     assert!(text.contains("may belong to count-eu"), "{text}");
     let left = ["count-eu-x-changelog", "countdown-x-changelog", "counts", "lines"];
     assert_eq!(cluster.topics(), left);
@@ -201,6 +218,9 @@ async fn subscription_topics_of_foreign_key_joins_are_deleted() {
         }
         process(&cluster, &topology, protocol).await;
         succeed(&cluster, &["reset", APP, "--yes"]);
+        assert_eq!(internal_topics(&cluster), ["count-my-topic", named[0], named[1]]);
+        let [registration, response] = named.map(|topic| format!("--internal-topic={topic}"));
+        succeed(&cluster, &["reset", APP, "--yes", &registration, &response]);
         assert_eq!(internal_topics(&cluster), ["count-my-topic"]);
     }
 }
@@ -227,15 +247,19 @@ async fn topic_from_earliest_keeps_the_rows_of_a_table() {
     process(&cluster, &topology, GroupProtocol::Streams).await;
     let before = cluster.read("out", StringSerde, I64Serde).unwrap().len();
 
-    assert!(!succeed(&cluster, &["reset", APP, "--dry-run"]).contains("warning"));
+    assert!(!succeed(&cluster, &["reset", APP, "--dry-run"]).contains("loss"));
     let text = succeed(&cluster, &["reset", APP, "--from", "2h", "--dry-run"]);
-    assert!(text.contains("warning: prices is compacted"), "{text}");
+    assert!(text.contains("loss: ") && text.contains("prices=earliest"), "{text}");
+    assert_eq!(
+        fail(&cluster, &["reset", APP, "--yes", "--from", "2h"]).exit,
+        Exit::Refused
+    );
     let reset = ["reset", APP, "--yes", "--from", "2h", "--topic-from", "prices=earliest"];
     for wrong in ["prizes=earliest", "out=earliest", "prices=latest"] {
         let failure = fail(&cluster, &[&reset[..], &["--topic-from", wrong]].concat());
         assert_eq!(failure.exit, Exit::Usage, "{wrong}");
     }
-    assert!(!succeed(&cluster, &reset).contains("warning: prices"));
+    assert!(!succeed(&cluster, &reset).contains("loss"));
     cluster.write("orders", StringSerde, I64Serde, [("tea", 5)]).unwrap();
     process(&cluster, &topology, GroupProtocol::Streams).await;
     assert_eq!(
@@ -257,7 +281,10 @@ async fn a_start_position_is_not_ignored_when_the_group_has_expired() {
     delete_group(&cluster);
     let failure = fail(&cluster, &["reset", APP, "--yes", "--from", "latest"]);
     assert!(failure.message.contains("--topic-from"));
-    succeed(&cluster, &["reset", APP, "--yes", "--topic-from", "lines=latest"]);
+    succeed(
+        &cluster,
+        &["reset", APP, "--yes", "--topic-from", "lines=latest", "--accept-loss"],
+    );
     write(&cluster, &["a"]);
     process(&cluster, &support::topology(), GroupProtocol::Streams).await;
     assert_eq!(counts(&cluster)["a"], 1);
@@ -283,7 +310,7 @@ async fn reset_recovers_from_lost_offsets_and_changelogs() {
 }
 
 #[tokio::test]
-async fn reset_recovers_from_offset_out_of_range() {
+async fn state_that_cannot_be_rebuilt_is_reset_only_with_accept_loss() {
     let (cluster, dir) = run_word_count(&["a a"]).await;
     write(&cluster, &["a"]);
     let first = TopicPartition::new("lines", 0);
@@ -292,9 +319,61 @@ async fn reset_recovers_from_offset_out_of_range() {
         .unwrap()
         .delete_records(&[(first, 2)], support::TIMEOUT)
         .unwrap();
-    let text = succeed(&cluster, &["reset", APP, "--yes"]);
-    assert!(text.contains("warning: the oldest records of lines"), "{text}");
+    let before = cluster.topics();
+    for has_expired in [false, true] {
+        if has_expired {
+            delete_group(&cluster);
+        }
+        let failure = fail(&cluster, &["reset", APP, "--yes"]);
+        assert!(failure.message.contains("the oldest records of lines"), "{failure}");
+        assert!(failure.message.contains("--accept-loss"), "{failure}");
+        assert_eq!((failure.exit, &cluster.topics()), (Exit::Refused, &before));
+    }
+    succeed(&cluster, &["reset", APP, "--yes", "--accept-loss"]);
     write(&cluster, &["a"]);
     count(&cluster, dir.path()).await;
     assert_eq!(counts(&cluster)["a"], 1);
+}
+
+/// Counts `input` in the store `counts`, and reads `other` without state.
+fn counting(input: &str, other: &str) -> Topology {
+    let builder = StreamsBuilder::exact();
+    drop(builder.stream::<String, i64>(input).group_by_key().count_with("counts"));
+    builder.stream::<String, i64>(other).for_each(|_, _| {});
+    builder.build().unwrap()
+}
+
+#[tokio::test]
+async fn a_reset_keeps_an_input_whose_name_looks_internal() {
+    let inputs = ["count-orders-changelog", "count-returns-repartition"];
+    for protocol in [GroupProtocol::Classic, GroupProtocol::Streams] {
+        let cluster = MemoryCluster::new();
+        cluster.create_topics(&inputs, 1).unwrap();
+        for topic in inputs {
+            cluster.write(topic, StringSerde, I64Serde, [("ann", 1)]).unwrap();
+        }
+        process(&cluster, &counting(inputs[0], inputs[1]), protocol).await;
+        let failure = fail(&cluster, &["reset", APP, "--yes", "--internal-topic", inputs[0]]);
+        assert!(failure.message.contains("is an input"), "{failure}");
+        succeed(&cluster, &["reset", APP, "--yes"]);
+        assert_eq!(cluster.topics(), inputs);
+        let offsets = cluster.committed_offsets(APP).into_iter().map(|o| o.offset);
+        assert_eq!(Vec::from_iter(offsets), [0, 0]);
+    }
+}
+
+#[tokio::test]
+async fn a_reset_keeps_the_topics_of_another_manifest_whose_group_has_expired() {
+    let cluster = MemoryCluster::new();
+    cluster.create_topics(&["a", "b"], 1).unwrap();
+    for id in [APP, "count-eu"] {
+        support::run_to_end(KafkaStreams::builder(id), &cluster, counting("a", "b")).await;
+    }
+    cluster.delete_group("count-eu").unwrap();
+    let (changelog, manifest) = ("count-eu-counts-changelog", "count-eu-millstream-manifest");
+    let text = succeed(&cluster, &["reset", APP, "--yes"]);
+    assert!(text.contains("may belong to count-eu"), "{text}");
+    let failure = fail(&cluster, &["reset", APP, "--yes", "--internal-topic", changelog]);
+    assert!(failure.message.contains("manifest of count-eu"), "{failure}");
+    assert_eq!(internal_topics(&cluster), [changelog, manifest]);
 }
