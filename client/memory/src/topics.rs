@@ -119,6 +119,7 @@ pub(crate) struct Topic {
     /// Distinguishes a topic from a recreated one with the same name.
     pub(crate) id: u64,
     pub(crate) config: TopicConfig,
+    pub(crate) replicas: usize,
     pub(crate) partitions: Vec<PartitionLog>,
     /// Whether clients lack the ACL to read the settings.
     pub(crate) hides_settings: bool,
@@ -223,6 +224,7 @@ impl Topics {
                     id: self.last_id,
                     hides_settings: false,
                     config,
+                    replicas: usize::try_from(info.replication_factor).unwrap_or(0).max(1),
                     partitions: (0..count).map(|_| PartitionLog::default()).collect(),
                 });
                 Ok(())
