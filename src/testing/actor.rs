@@ -9,6 +9,7 @@ use std::{
     time::Duration,
 };
 
+use super::world::{SharedWorld, lock};
 use crate::{
     clock::Now,
     cluster::internal::Waker,
@@ -24,8 +25,15 @@ use crate::{
 };
 
 /// A `Waker` that only sets a flag, which makes its actor ready for the next step.
-#[derive(Debug, Default)]
-pub(super) struct WakeFlag(AtomicBool);
+#[derive(Default)]
+pub(super) struct WakeFlag(AtomicBool, Option<(usize, SharedWorld)>);
+
+impl WakeFlag {
+    /// Creates the flag of a stream thread, which can block on its producer.
+    pub(super) fn of_stream_thread(instance: usize, world: &SharedWorld) -> Self {
+        Self(AtomicBool::default(), Some((instance, world.clone())))
+    }
+}
 
 impl Waker for WakeFlag {
     fn wake(&self) {
@@ -34,8 +42,15 @@ impl Waker for WakeFlag {
 }
 
 impl Park for WakeFlag {
-    /// A simulated thread cannot block inside a step, so the caller polls again.
-    fn wait(&self, _limit: Duration) {}
+    /// A simulated thread cannot block inside a step, so the caller polls again. What it waits for may happen early instead.
+    fn wait(&self, _limit: Duration) {
+        let Some((instance, world)) = &self.1 else { return };
+        let Some((mut in_flight, stage)) = lock(world).take_awaited(*instance) else {
+            return;
+        };
+        in_flight.execute(stage);
+        lock(world).schedule(in_flight);
+    }
 }
 
 #[expect(clippy::large_enum_variant, reason = "one value per simulated thread")]

@@ -333,7 +333,7 @@ impl Instance {
             actors.push(Actor::new(name("global"), Machine::Global(runner), flag));
         }
         for index in 0..threads {
-            let flag = Arc::new(WakeFlag::default());
+            let flag = Arc::new(WakeFlag::of_stream_thread(self.index, &self.world));
             let runner = StreamRunner::new(assembly.thread(index, flag.clone()));
             actors.push(Actor::new(
                 name(&format!("stream-{index}")),

@@ -19,7 +19,6 @@ use super::{
     },
     feed::Feed,
     instance::{EPOCH_MS, Instance, StepOutcome},
-    network::refused,
     observation::Observation,
     random::Random,
     report::{Failure, Records, Run},
@@ -432,23 +431,7 @@ impl<'a> Simulation<'a> {
         let Some((mut in_flight, stage)) = lock(&self.world).take_due() else {
             return Ok(false);
         };
-        // The world must be unlocked here, because the cluster wakes clients when a message arrives.
-        let rejection = match stage {
-            DeliveryStage::Arrive => in_flight.message.arrive().err(),
-            DeliveryStage::Refuse(code) => {
-                in_flight.message.refuse(refused(code));
-                None
-            }
-            DeliveryStage::Respond => {
-                in_flight.message.answer();
-                None
-            }
-            DeliveryStage::Lose(failure) => {
-                in_flight.message.lose(failure);
-                in_flight.is_abandoned = true;
-                None
-            }
-        };
+        let rejection = in_flight.execute(stage);
         let mut world = lock(&self.world);
         trace_delivery_stage(&mut world, &in_flight, stage, rejection.as_ref());
         let committed =

@@ -38,6 +38,20 @@ pub(super) struct InFlight {
 }
 
 impl InFlight {
+    /// Returns the cluster's rejection, if the message has arrived. The world must be unlocked, because the cluster wakes clients.
+    pub(super) fn execute(&mut self, stage: DeliveryStage) -> Option<crate::cluster::ClusterError> {
+        match stage {
+            DeliveryStage::Arrive => return self.message.arrive().err(),
+            DeliveryStage::Refuse(code) => self.message.refuse(super::network::refused(code)),
+            DeliveryStage::Respond => self.message.answer(),
+            DeliveryStage::Lose(failure) => {
+                self.message.lose(failure);
+                self.is_abandoned = true;
+            }
+        }
+        None
+    }
+
     fn is_write_in_flight(&self) -> bool {
         self.stages
             .iter()
@@ -95,6 +109,8 @@ pub(super) struct World {
     denied_at_us: Vec<Option<u64>>,
     /// The time that the current step has spent in blocking requests and slow user functions.
     pub(super) blocked_us: u64,
+    /// Whether a stream thread that waits for its producer gets the responses within its step.
+    pub(super) allows_blocking: bool,
     /// Whether producers retry EndTxn internally, as librdkafka does.
     pub(super) clients_retry: bool,
     /// The value of `OrderLimits::marker_partitions` in all instances, once it is drawn.
@@ -123,6 +139,7 @@ impl World {
             observed: Vec::new(),
             denied_at_us: vec![None; instances],
             blocked_us: 0,
+            allows_blocking: false,
             clients_retry: false,
             marker_partitions: None,
             messages: BTreeMap::new(),
@@ -202,6 +219,23 @@ impl World {
     pub(super) fn take_due(&mut self) -> Option<(InFlight, DeliveryStage)> {
         let first = self.messages.first_entry().filter(|e| e.key().0 <= self.now_us)?;
         let mut in_flight = first.remove();
+        let (_, stage) = in_flight.stages.pop()?;
+        Some((in_flight, stage))
+    }
+
+    /// Removes the next message of an instance's producers before it is due, because a thread is blocked on one of them.
+    pub(super) fn take_awaited(&mut self, instance: usize) -> Option<(InFlight, DeliveryStage)> {
+        use RequestKind::{AddOffsets, AddPartition, EndTransaction, Produce};
+        let is_awaited = |in_flight: &InFlight| {
+            let is_of_producer = matches!(
+                in_flight.message.kind(),
+                Produce | AddPartition | AddOffsets | EndTransaction
+            );
+            in_flight.instance == instance && is_of_producer && !in_flight.is_abandoned
+        };
+        let mut candidates = self.messages.iter().filter(|_| self.allows_blocking);
+        let key = *candidates.find(|(_, in_flight)| is_awaited(in_flight))?.0;
+        let mut in_flight = self.messages.remove(&key)?;
         let (_, stage) = in_flight.stages.pop()?;
         Some((in_flight, stage))
     }

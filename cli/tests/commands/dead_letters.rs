@@ -119,7 +119,10 @@ async fn each_letter_is_replayed_once_across_runs_and_filters() {
     let replayed = replayed_records(&cluster);
     assert_eq!(replayed[1].key.as_deref(), Some(ANSI));
     assert_eq!(replayed[1].timestamp_ms, 3_000);
-    assert_eq!(replayed[1].headers, [("trace".to_owned(), Some(b"7".to_vec()))]);
+    assert_eq!(
+        replayed[1].headers,
+        [("trace", "7"), ("millstream.replayed", "")].map(|(name, value)| (name.to_owned(), Some(value.into())))
+    );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -29,14 +29,19 @@ const MAX_BYTES: usize = 2_000;
 /// What a seed has drawn, and what has happened in it.
 #[derive(Clone, Copy, Debug)]
 pub struct Summary {
+    /// Whether the application may read the settings.
     pub is_readable: bool,
+    /// Whether the settings are drawn again after half of the input.
     pub changes: bool,
+    /// Whether instances are killed and requests are lost.
     pub has_faults: bool,
     /// Whether some timestamps are within the clock margin of a bound.
     pub is_near_a_bound: bool,
     /// Whether each attempt writes other bytes.
     pub differs: bool,
+    /// The number of dead letters.
     pub rejected: usize,
+    /// The number of aborted transactions.
     pub aborts: u64,
 }
 
@@ -205,7 +210,7 @@ impl Script<'_, '_> {
 /// # Errors
 /// Describes the first violation.
 pub fn run(seed: u64) -> Result<Summary, String> {
-    let draw = &mut SeedRng::new(seed);
+    let draw = &mut SeedRng::new(seed.wrapping_mul(0xd6e8_feb8_6659_fd93).rotate_left(31));
     let [is_readable, changes, has_faults, is_near_a_bound] = [(); 4].map(|()| draw.next_below(2) == 0);
     let mut summary = Summary {
         is_readable,
@@ -231,6 +236,7 @@ pub fn run(seed: u64) -> Result<Summary, String> {
     let simulator = simulator.instances(1 + draw.next_below(2) as usize).faults(faults);
     let simulator = simulator.topic("in", 3).topic("out", 2).topic("dead", 1);
     let run = simulator.script(seed, false, |stage| {
+        stage.allow_blocking();
         hide_settings(stage.cluster(), "out", !is_readable);
         let mut script = Script {
             stage,

@@ -47,6 +47,11 @@ impl Stage<'_> {
         Ok(self.0.script_errors.replace(Vec::new()).unwrap_or_default())
     }
 
+    /// Lets a stream thread wait for a broker within its step, as for a record that is sent alone. Those responses are not traced.
+    pub fn allow_blocking(&self) {
+        lock(&self.0.world).allows_blocking = true;
+    }
+
     /// Ends all faults.
     pub fn end_faults(&mut self) {
         self.0.end_faults();

@@ -223,7 +223,7 @@ fn rejections(site: &Site, client: Client, is_readable: bool) {
     until(&format!("{id} has handled each record"), || has("abcd", "KOEL"));
     assert_eq!(app.metrics().aborts == 0, is_readable, "{id}");
     if is_readable {
-        let relaxed = [("cleanup.policy", "delete"), ("max.message.bytes", "1000000")];
+        let relaxed = [("cleanup.policy", "delete"), STRICT[2], STRICT[3]];
         site.observer.configure_topic(&output, &relaxed).unwrap();
         std::thread::sleep(seconds(1));
         site.observer.produce(&input, &mixed_input()).unwrap();
