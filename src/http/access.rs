@@ -16,13 +16,13 @@ use super::{reply::ErrorResponse, service::Shared};
 use crate::config::StreamsConfig;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Refusal {
+pub(super) enum Rejection {
     Token,
     BeyondLoopback,
     ForeignHost,
 }
 
-impl Refusal {
+impl Rejection {
     fn text(self) -> &'static str {
         match self {
             Self::Token => {
@@ -60,12 +60,12 @@ impl Refusal {
 }
 
 /// Returns why the sender of these headers may not read state.
-pub(super) fn refusal(shared: &Shared, config: &StreamsConfig, headers: &HeaderMap) -> Option<Refusal> {
+pub(super) fn rejection(shared: &Shared, config: &StreamsConfig, headers: &HeaderMap) -> Option<Rejection> {
     match &config.http_token {
-        Some(token) => (!has_token(headers, token)).then_some(Refusal::Token),
+        Some(token) => (!has_token(headers, token)).then_some(Rejection::Token),
         None if config.allow_anonymous => None,
-        None if !shared.is_on_loopback => Some(Refusal::BeyondLoopback),
-        None => (!has_own_host(headers, config)).then_some(Refusal::ForeignHost),
+        None if !shared.is_on_loopback => Some(Rejection::BeyondLoopback),
+        None => (!has_own_host(headers, config)).then_some(Rejection::ForeignHost),
     }
 }
 
@@ -78,8 +78,8 @@ pub(super) async fn guard(
     // Before start-up it is unknown whether a token is required, so `running()` fails the request.
     let (config, path) = (&shared.handle.running()?.config, request.uri().path());
     let is_open = path == "/metrics" && config.http_token.is_none();
-    match refusal(&shared, config, request.headers()).filter(|_| !is_open) {
-        Some(refusal) => Ok(refusal.response(path == "/")),
+    match rejection(&shared, config, request.headers()).filter(|_| !is_open) {
+        Some(rejection) => Ok(rejection.response(path == "/")),
         None => Ok(next.run(request).await),
     }
 }

@@ -18,7 +18,7 @@ pub(super) async fn live(State(shared): State<Shared>, headers: HeaderMap) -> Re
         return "live\n".into_response();
     };
     let reason = match running.state.error() {
-        Some(error) if access::refusal(&shared, &running.config, &headers).is_some() => kind_and_place(&error),
+        Some(error) if access::rejection(&shared, &running.config, &headers).is_some() => kind_and_place(&error),
         _ => reason,
     };
     (StatusCode::SERVICE_UNAVAILABLE, format!("{reason}\n")).into_response()

@@ -2,7 +2,7 @@
 
 use millstream::{ErrorKind, prelude::*};
 
-use crate::support::{assert_error, site::TestEnv, skip_unreadable};
+use crate::support::{assert_error, caught_up_app, error_of, site::TestEnv, skip_unreadable};
 
 type TestResult = Result<(), Box<dyn std::error::Error>>;
 
@@ -40,7 +40,7 @@ async fn a_record_of_a_global_table_is_not_skipped_without_its_dead_letter() -> 
     for has_own_topic in [false, true] {
         let (builder, env) = (
             StreamsBuilder::like_kafka_streams(),
-            TestEnv::new(&["rules", "payments"], 1),
+            TestEnv::new(&["rules", "payments", "dead"], 1),
         );
         let rules = Consumed::<String, i64>::topic("rules").value_serde(json());
         let _limits = builder.global_table(if has_own_topic {
@@ -50,10 +50,12 @@ async fn a_record_of_a_global_table_is_not_skipped_without_its_dead_letter() -> 
         });
         builder.stream::<String, i64>("payments").for_each(|_, _| {});
         let (topology, app) = (builder.build()?, || env.app().handlers(skip_unreadable(Some("dead"))));
+        let running = caught_up_app(app(), &env.cluster, topology.clone()).await;
+        env.delete("dead");
         env.cluster
             .write("rules", StringSerde, StringSerde, [("limit", "5,5")])?;
-        let error = env.run_as(app(), topology.clone()).await.unwrap_err();
-        assert_error(&error, ErrorKind::Production, "dead letter");
+        assert_error(&error_of(&running).await, ErrorKind::Production, "dead letter");
+        env.close(running).await.unwrap_err();
         env.cluster.create_topics(&["dead"], 1)?;
         env.run_as(app(), topology).await?;
         assert_eq!(env.cluster.read("dead", StringSerde, StringSerde)?.len(), 1);

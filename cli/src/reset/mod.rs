@@ -26,14 +26,14 @@ pub(crate) fn run(cluster: &dyn Cluster, reset_args: &Reset, terminal: &mut Term
         return Err(Failure::new(Exit::Refused, message));
     }
     terminal.print(|| plan.text(), || plan.json())?;
-    let refusal = plan.refusal(reset_args.accept_loss).map(|why| escape(&why));
+    let rejection = plan.rejection(reset_args.accept_loss).map(|why| escape(&why));
     if reset_args.dry_run {
-        if let Some(why) = refusal {
+        if let Some(why) = rejection {
             terminal.line(&format!("this reset would be refused: {why}"))?;
         }
         return terminal.line("nothing was changed (--dry-run)");
     }
-    if let Some(why) = refusal {
+    if let Some(why) = rejection {
         return Err(Failure::new(Exit::Refused, format!("nothing was changed: {why}")));
     }
     terminal.confirm(reset_args.yes)?;

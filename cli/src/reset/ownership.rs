@@ -34,7 +34,7 @@ pub(super) struct Topics {
     pub(super) inputs: Vec<String>,
     /// The topics that are kept although their names look internal, each with the application that may own it.
     pub(super) left: BTreeMap<String, Option<String>>,
-    /// The topics that may be internal, if nothing and nobody has said which are.
+    /// The topics that may be internal, if no manifest, group or option says which are.
     pub(super) undecided: Vec<String>,
     /// The manifest that counts.
     pub(super) manifest: Option<Manifest>,

@@ -103,7 +103,7 @@ impl<'a> Plan<'a> {
     }
 
     /// Returns why the reset needs a further decision of the user.
-    pub(super) fn refusal(&self, accepts_loss: bool) -> Option<String> {
+    pub(super) fn rejection(&self, accepts_loss: bool) -> Option<String> {
         // With new offsets and an old changelog, the application would count its input twice.
         if !self.undecided.is_empty() {
             return Some(format!(

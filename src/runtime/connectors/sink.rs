@@ -230,7 +230,7 @@ impl SinkWorker {
     }
 
     /// Fills a target that lacks the published records. That is safe only if it keeps the last value of each key, because
-    /// it, or whoever reads it, may still have them.
+    /// it, or a consumer of it, may still have them.
     fn start_over(&mut self) -> Result<()> {
         // After an error, the next attempt takes the group's offset, which the user may have reset.
         self.offset = None;

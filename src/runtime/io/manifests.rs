@@ -210,8 +210,8 @@ impl ManifestWriter {
             }
             Err(error) => {
                 let message = format!("could not record the manifest: {}", error.message);
-                let refusal = Error::new(ErrorKind::Configuration, message).at(topic, 0);
-                return Err(refusal.advised(ACCESS_ADVICE).caused_by(error));
+                let rejection = Error::new(ErrorKind::Configuration, message).at(topic, 0);
+                return Err(rejection.advised(ACCESS_ADVICE).caused_by(error));
             }
         };
         if now >= *self.began.get_or_insert(now) + WRITE_TIMEOUT {

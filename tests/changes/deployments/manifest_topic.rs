@@ -307,7 +307,7 @@ async fn a_change_whose_manifest_is_refused_processes_nothing() {
     }
 }
 
-/// The previous version fills the store after the last look at the group, while the manifest is on its way.
+/// The previous version fills the store after the last look at the group, while the manifest is in flight.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_slow_manifest_does_not_admit_a_change_beside_the_previous_version() {
     use ProcessingGuarantee::{AtLeastOnce, ExactlyOnce};

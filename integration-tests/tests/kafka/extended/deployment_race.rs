@@ -1,4 +1,4 @@
-//! The previous version starts while the manifest of a change that rules out a rolling upgrade is on its way.
+//! The previous version starts while the manifest of a change that rules out a rolling upgrade is in flight.
 
 use std::time::Duration;
 

@@ -1,7 +1,7 @@
 //! Records the manifest of a plan.
 //!
 //! A change that rules out a rolling upgrade was accepted for an empty group. But an instance of the previous version can
-//! join, read the old manifest and run while the new one is on its way. So the new one is written in a transaction, which
+//! join, read the old manifest and run while the new one is in flight. So the new one is written in a transaction, which
 //! commits only if the group is unchanged after the write. An instance that joins later waits for that outcome, because it
 //! reads the manifest topic up to the high watermark. Without transactions, such a start can only fail afterwards.
 
