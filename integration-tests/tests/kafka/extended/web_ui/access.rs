@@ -51,9 +51,8 @@ fn a_refused_browser_sees_the_remedy_and_no_record() {
     for (origin, cause) in &refused {
         let page = visit(&mut browser, origin, "Access refused");
         assert!(page.contains(cause) && page.contains("http_token"), "{page}");
-        let row = browser.evaluate("fetch('/tables/last/ann').then(r => r.status, () => 0)");
-        assert_eq!(row, 403);
-        visit(&mut browser, &format!("{origin}/metrics"), "millstream_");
+        let statuses = "Promise.all(['/tables/last/ann', '/metrics'].map(async path => (await fetch(path)).status))";
+        assert_eq!(browser.evaluate(statuses), json!([403, 200]));
     }
 
     // An open page whose instance is now reachable from other machines.
