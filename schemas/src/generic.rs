@@ -10,10 +10,13 @@ use crate::serde::{Format, SchemaSerde};
 
 impl SchemaRegistry {
     /// Creates a deserializer for Avro, Protobuf and JSON Schema records of any schema, for tools that display them.
-    /// It cannot serialize. Requires the Cargo feature `generic`.
+    /// It shows a record as it is stored, whatever the rules of its schema, and cannot serialize. Requires the Cargo
+    /// feature `generic`.
     #[must_use]
     pub fn generic(&self) -> impl Serde<Value> + use<> {
-        SchemaSerde::new(self, AnyFormat(Generic::new()))
+        let mut serde = SchemaSerde::new(self, AnyFormat(Generic::new()));
+        serde.ignores_all_rules = true;
+        serde
     }
 }
 

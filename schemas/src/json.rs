@@ -12,6 +12,7 @@ use crate::serde::{Format, SchemaSerde};
 pub struct Json<T> {
     schema: Schema,
     name: String,
+    has_title: bool,
     serde: JsonSerde<T>,
 }
 
@@ -44,15 +45,24 @@ impl SchemaRegistry {
             text: schema.to_owned(),
             references: Vec::new(),
         };
-        let serde = json();
-        Ok(SchemaSerde::new(self, Json { schema, name, serde }))
+        let (has_title, serde) = (read["title"].is_string(), json());
+        Ok(SchemaSerde::new(
+            self,
+            Json {
+                schema,
+                name,
+                has_title,
+                serde,
+            },
+        ))
     }
 }
 
 impl<T: Serialize + DeserializeOwned + 'static> Format for Json<T> {
     type Value = T;
     type Writer = ();
-    type Reader = ();
+    /// The title of the written schema, if it differs from the own title.
+    type Reader = Option<String>;
 
     fn schema(&self) -> &Schema {
         &self.schema
@@ -63,11 +73,16 @@ impl<T: Serialize + DeserializeOwned + 'static> Format for Json<T> {
     fn writer(&self, _: Option<(&Schema, &[(String, Schema)])>) -> Result<(), SerdeError> {
         Ok(())
     }
-    fn reader(&self, written: &Schema, _: &[(String, Schema)]) -> Result<(), SerdeError> {
-        if written.kind == SchemaKind::Json {
-            return Ok(());
+    fn reader(&self, written: &Schema, _: &[(String, Schema)]) -> Result<Option<String>, SerdeError> {
+        if written.kind != SchemaKind::Json {
+            return Err(SerdeError::new("the schema is not a JSON Schema"));
         }
-        Err(SerdeError::new("the schema is not a JSON Schema"))
+        let written: Value = serde_json::from_str(&written.text).unwrap_or_default();
+        let is_other = |title: &&str| self.has_title && title.rsplit('.').next() != self.name.rsplit('.').next();
+        Ok(written["title"].as_str().filter(is_other).map(str::to_owned))
+    }
+    fn other_name<'a>(&self, title: &'a Option<String>) -> Option<&'a str> {
+        title.as_deref()
     }
     fn write(&self, (): &(), value: &T, out: &mut Vec<u8>) -> Result<(), SerdeError> {
         self.serde.serialize(value, out)
@@ -75,7 +90,7 @@ impl<T: Serialize + DeserializeOwned + 'static> Format for Json<T> {
     fn write_key(&self, key: &T, out: &mut Vec<u8>) -> Option<Result<(), SerdeError>> {
         Some(self.serde.serialize_key(key, out))
     }
-    fn read(&self, (): &(), _: &[u8], payload: &[u8]) -> Result<T, SerdeError> {
+    fn read(&self, _: &Option<String>, _: &[u8], payload: &[u8]) -> Result<T, SerdeError> {
         self.serde.deserialize(payload)
     }
     fn json(&self, value: &T) -> Option<String> {

@@ -3,6 +3,7 @@
 //! `apache-avro` is used to derive schemas, but not to encode or decode. It applies schema resolution to values that
 //! are already decoded and have lost their type names. It therefore confuses union branches and ignores aliases.
 mod binary;
+mod branches;
 mod connect;
 mod convert;
 mod decode;
@@ -26,8 +27,9 @@ use millstream::dsl::serde::{Serde as _, SerdeError, json};
 use serde::{Serialize, de::DeserializeOwned};
 
 use crate::registry::{Reference, RegistryError, Schema, SchemaKind, SchemaRegistry};
-use crate::serde::{Format, SchemaSerde};
+use crate::serde::{Format, SchemaSerde, Variant};
 use crate::value::{Datum, Mismatch};
+use binary::Input;
 pub(crate) use connect::connect_payloads;
 use decode::Decoder;
 use encode::Encoder;
@@ -41,7 +43,8 @@ use variants::MatchMode;
 /// promotions, and union branches by name. Errors name the field. These cases differ from Java:
 ///
 /// - A union branch is never read as another record that happens to have the same fields.
-/// - Names of records, enums and fixed types are ignored where only one type is possible.
+/// - Names of records, enums and fixed types are ignored where only one type is possible. The exception is the value of
+///   a source topic with [several types](SchemaSerde::subject).
 /// - A decimal with another scale, or a time in another unit, is converted exactly or fails.
 /// - Decimals and UUIDs resolve to and from `string` as text.
 /// - A value that fits also resolves from `long` to `int`, `double` to the nearest `float`, `string` to an enum,
@@ -54,8 +57,17 @@ pub struct Avro<T> {
     name: String,
     types: Types,
     variants: MatchMode,
+    branches: Vec<Option<Variant>>,
     marker: PhantomData<fn() -> T>,
 }
+
+pub struct Writer {
+    /// The schema to serialize with, or `None` for the type's own schema.
+    other: Option<Types>,
+    /// Whether the schema is a union whose branch index is left out, because the schema ID is that of the branch.
+    is_branch: bool,
+}
+millstream::internal::dsl::opaque_debug!(Writer);
 
 impl SchemaRegistry {
     /// Creates a serde for Avro records whose schema is derived from the type, with `#[derive(AvroSchema)]` of the
@@ -150,7 +162,7 @@ impl<T> Avro<T> {
             roots.push(types.root);
             Ok((types[types.root].name.clone(), schema))
         };
-        let referenced_schemas = references.iter().map(|text| add(text)).collect::<Result<_, _>>()?;
+        let referenced_schemas: Vec<_> = references.iter().map(|text| add(text)).collect::<Result<_, _>>()?;
         let (mut name, schema) = add(text)?;
         if roots.iter().take(references.len()).any(|root| !types[*root].is_named()) {
             return Err(Mismatch::new(
@@ -168,6 +180,7 @@ impl<T> Avro<T> {
             name = parsed.canonical_form().trim_matches('"').to_owned();
         }
         Ok(Self {
+            branches: branches::of_union(text, &types, &referenced_schemas),
             schema,
             referenced_schemas,
             name,
@@ -200,10 +213,15 @@ fn encode<T: Serialize + DeserializeOwned>(
         }
     }
     if is_top_level_bytes(types) {
-        let length = out[start..].iter().take_while(|byte| **byte >= 0x80).count() + 1;
-        out.drain(start..start + length);
+        remove_number(out, start);
     }
     Ok(encoder.reordered)
+}
+
+/// Removes the length or the branch index that the encoder has written at `start`.
+fn remove_number(out: &mut Vec<u8>, start: usize) {
+    let length = out[start..].iter().take_while(|byte| **byte >= 0x80).count() + 1;
+    out.drain(start..start + length);
 }
 
 /// Returns `apache-avro`'s process-wide `human_readable` setting. Its setter returns the value that is in effect.
@@ -228,8 +246,7 @@ fn with_length<'a>(writer: &Types, payload: &'a [u8]) -> Cow<'a, [u8]> {
 
 impl<T: Serialize + DeserializeOwned + 'static> Format for Avro<T> {
     type Value = T;
-    /// The schema to serialize with, or `None` for the type's own schema.
-    type Writer = Option<Types>;
+    type Writer = Writer;
     type Reader = Plan;
 
     fn schema(&self) -> &Schema {
@@ -242,16 +259,65 @@ impl<T: Serialize + DeserializeOwned + 'static> Format for Avro<T> {
         &self.referenced_schemas
     }
     fn writer(&self, other: Option<(&Schema, &[(String, Schema)])>) -> Result<Self::Writer, SerdeError> {
-        other.map(|(schema, references)| parse(schema, references)).transpose()
+        let other = other
+            .map(|(schema, references)| parse(schema, references))
+            .transpose()?;
+        Ok(Writer {
+            other,
+            is_branch: false,
+        })
+    }
+    fn variants(&self) -> &[Option<Variant>] {
+        &self.branches
+    }
+    fn variant_of(&self, value: &T) -> Result<usize, SerdeError> {
+        let mut bytes = Vec::new();
+        self.encode_value(None, value, false, &mut bytes)?;
+        Input::new(&bytes)
+            .number()
+            .map_err(|error| schema_mismatch_error(&self.name, &error))
+    }
+    fn variant_writer(
+        &self,
+        index: usize,
+        other: Option<(&Schema, &[(String, Schema)])>,
+    ) -> Result<Writer, SerdeError> {
+        let in_own_union = |(schema, references)| {
+            let mut types = parse(&self.schema, &self.referenced_schemas)?;
+            let union = types.root;
+            add_schema(&mut types, schema, references)?;
+            types.replace_branch(union, index);
+            Ok::<_, SerdeError>(types)
+        };
+        let other = other.map(in_own_union).transpose()?;
+        Ok(Writer { other, is_branch: true })
+    }
+    fn other_name<'a>(&self, plan: &'a Plan) -> Option<&'a str> {
+        let root = plan.writer.root;
+        plan.other_types
+            .contains(&root)
+            .then(|| plan.writer[root].name.as_str())
+    }
+    fn is_other_type(&self, plan: &Plan, _: &[u8], payload: &[u8]) -> bool {
+        let written = match &plan.writer[plan.writer.root].kind {
+            Kind::Union(branches) => Input::new(payload).read_indexed(branches).ok(),
+            _ => Some(&plan.writer.root),
+        };
+        written.is_some_and(|id| plan.other_types.contains(id))
     }
     fn reader(&self, written: &Schema, references: &[(String, Schema)]) -> Result<Plan, SerdeError> {
         Ok(resolve::resolve(parse(written, references)?, &self.types))
     }
     fn write(&self, writer: &Self::Writer, value: &T, out: &mut Vec<u8>) -> Result<(), SerdeError> {
-        self.encode_value(writer.as_ref(), value, false, out)
+        let start = out.len();
+        self.encode_value(writer.other.as_ref(), value, false, out)?;
+        if writer.is_branch {
+            remove_number(out, start);
+        }
+        Ok(())
     }
     fn write_state(&self, writer: &Self::Writer, value: &T, out: &mut Vec<u8>) -> Result<(), SerdeError> {
-        self.encode_value(writer.as_ref(), value, true, out)
+        self.encode_value(writer.other.as_ref(), value, true, out)
     }
     fn read(&self, plan: &Plan, _: &[u8], payload: &[u8]) -> Result<T, SerdeError> {
         self.decode_value(plan, payload, false)
@@ -268,16 +334,20 @@ impl<T: Serialize + DeserializeOwned + 'static> Format for Avro<T> {
 }
 
 fn parse(schema: &Schema, references: &[(String, Schema)]) -> Result<Types, SerdeError> {
+    let mut types = Types::default();
+    add_schema(&mut types, schema, references).map(|()| types)
+}
+
+fn add_schema(types: &mut Types, schema: &Schema, references: &[(String, Schema)]) -> Result<(), SerdeError> {
     if schema.kind != SchemaKind::Avro {
         return Err(SerdeError::new("the schema is not an Avro schema"));
     }
-    let mut types = Types::default();
     for schema in references.iter().map(|(_, schema)| schema).chain([schema]) {
         types
             .add(&schema.text)
             .map_err(|error| SerdeError::new(error.to_string()))?;
     }
-    Ok(types)
+    Ok(())
 }
 
 fn schema_mismatch_error(name: &str, error: &Mismatch) -> SerdeError {

@@ -22,8 +22,27 @@ pub(super) fn resolve(writer: Types, reader: &Types) -> Plan {
     Plan {
         steps: resolver.steps,
         root,
+        other_types: other_types(&writer, reader),
         writer,
     }
+}
+
+fn other_types(writer: &Types, reader: &Types) -> Vec<Id> {
+    let wanted = reader
+        .alternatives()
+        .iter()
+        .map(|id| &reader[*id])
+        .filter(|node| node.is_named());
+    let names = Vec::from_iter(wanted.flat_map(Node::names));
+    let is_other = |node: &Node| {
+        node.is_named() && !names.is_empty() && names.iter().all(|name| unqualified(name) != unqualified(&node.name))
+    };
+    writer
+        .alternatives()
+        .iter()
+        .copied()
+        .filter(|id| is_other(&writer[*id]))
+        .collect()
 }
 
 struct Resolver<'a> {

@@ -14,6 +14,8 @@ pub struct Plan {
     pub(super) writer: Types,
     pub(super) steps: Vec<Step>,
     pub(super) root: StepId,
+    /// The writer's `alternatives` whose names the reader does not have.
+    pub(super) other_types: Vec<Id>,
 }
 millstream::internal::dsl::opaque_debug!(Plan);
 

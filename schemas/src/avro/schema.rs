@@ -12,7 +12,7 @@ pub(super) type Id = usize;
 
 /// All types of a schema and of the schemas that it references.
 #[derive(Default)]
-pub struct Types {
+pub(crate) struct Types {
     pub(super) nodes: Vec<Node>,
     named: HashMap<String, Id>,
     pub(super) root: Id,
@@ -21,7 +21,7 @@ pub struct Types {
 }
 millstream::internal::dsl::opaque_debug!(Types);
 
-pub struct Node {
+pub(crate) struct Node {
     pub(super) kind: Kind,
     /// The full name of a record, enum or fixed type. For other types, it is Avro's type name, such as `long`.
     pub(super) name: String,
@@ -59,11 +59,11 @@ pub(super) fn unqualified(name: &str) -> &str {
     name.rsplit_once('.').map_or(name, |(_, name)| name)
 }
 
-fn namespace_of(name: &str) -> &str {
+pub(super) fn namespace_of(name: &str) -> &str {
     name.rsplit_once('.').map_or("", |(namespace, _)| namespace)
 }
 
-fn qualified(name: &str, namespace: &str) -> String {
+pub(super) fn qualified(name: &str, namespace: &str) -> String {
     if name.contains('.') || namespace.is_empty() {
         return name.trim_start_matches('.').to_owned();
     }
@@ -133,6 +133,21 @@ impl Types {
         let root = json.and_then(|json| self.parse(&json, "", self.nodes.len()));
         self.root = root.map_err(|error| Mismatch::new(format!("invalid Avro schema: {error}")))?;
         Ok(())
+    }
+
+    /// Returns the branches of the root if it is a union, and otherwise the root.
+    pub(super) fn alternatives(&self) -> &[Id] {
+        match &self[self.root].kind {
+            Kind::Union(branches) => branches,
+            _ => std::slice::from_ref(&self.root),
+        }
+    }
+
+    /// Puts the root in place of a branch of an earlier `union`, which becomes the root again.
+    pub(super) fn replace_branch(&mut self, union: Id, index: usize) {
+        if let Kind::Union(branches) = &mut self.nodes[union].kind {
+            branches[index] = std::mem::replace(&mut self.root, union);
+        }
     }
 
     /// Returns the named union branch with this name, or `None` unless there is exactly one.

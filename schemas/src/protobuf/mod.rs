@@ -161,8 +161,8 @@ pub(crate) fn file(text: &str) -> Result<FileDescriptorProto, SerdeError> {
 impl<T: Message + Name + Default + 'static> Format for Protobuf<T> {
     type Value = T;
     type Writer = ();
-    /// The message indexes that a record of this type must have.
-    type Reader = Vec<u8>;
+    /// The message indexes that a record of this type must have, or `None` if the schema lacks the message.
+    type Reader = Option<Vec<u8>>;
 
     fn schema(&self) -> &Schema {
         &self.schema
@@ -177,18 +177,28 @@ impl<T: Message + Name + Default + 'static> Format for Protobuf<T> {
         let Some((schema, references)) = other else {
             return Ok(());
         };
-        if self.reader(schema, references)? == self.message_indexes {
+        if self
+            .reader(schema, references)?
+            .ok_or_else(|| self.no_message_error())?
+            == self.message_indexes
+        {
             return Ok(());
         }
         Err(SerdeError::new("the latest schema has the message at another index"))
     }
-    fn reader(&self, written_with: &Schema, _: &[(String, Schema)]) -> Result<Vec<u8>, SerdeError> {
+    fn reader(&self, written_with: &Schema, _: &[(String, Schema)]) -> Result<Self::Reader, SerdeError> {
         if written_with.kind != SchemaKind::Protobuf {
             return Err(SerdeError::new("the schema is not a Protobuf file"));
         }
-        let path = path(&file(&written_with.text)?, &self.name);
-        path.map(|path| encode_indexes(&path))
-            .ok_or_else(|| SerdeError::new(format!("the schema has no message `{}`", self.name)))
+        Ok(path(&file(&written_with.text)?, &self.name).map(|path| encode_indexes(&path)))
+    }
+    fn is_other_type(&self, reader: &Self::Reader, choice: &[u8], _: &[u8]) -> bool {
+        reader.as_deref()
+            != Some(if choice == FIRST_MESSAGE_LONG_FORM {
+                FIRST_MESSAGE
+            } else {
+                choice
+            })
     }
     fn choice(&self) -> &[u8] {
         &self.message_indexes
@@ -199,14 +209,23 @@ impl<T: Message + Name + Default + 'static> Format for Protobuf<T> {
     fn write(&self, (): &(), value: &T, out: &mut Vec<u8>) -> Result<(), SerdeError> {
         value.encode(out).map_err(|error| SerdeError::new(error.to_string()))
     }
-    fn read(&self, reader: &Vec<u8>, choice: &[u8], payload: &[u8]) -> Result<T, SerdeError> {
-        if choice != reader && !(choice == FIRST_MESSAGE_LONG_FORM && reader == FIRST_MESSAGE) {
+    fn read(&self, reader: &Self::Reader, choice: &[u8], payload: &[u8]) -> Result<T, SerdeError> {
+        if reader.is_none() {
+            return Err(self.no_message_error());
+        }
+        if self.is_other_type(reader, choice, payload) {
             return Err(SerdeError::new(format!(
                 "the record is another message of the file than `{}`",
                 self.name
             )));
         }
         T::decode(payload).map_err(|error| SerdeError::new(error.to_string()))
+    }
+}
+
+impl<T> Protobuf<T> {
+    fn no_message_error(&self) -> SerdeError {
+        SerdeError::new(format!("the schema has no message `{}`", self.name))
     }
 }
 

@@ -2,7 +2,7 @@
 use std::collections::HashMap;
 use std::sync::{Arc, RwLock};
 
-use millstream::dsl::serde::{Serde, SerdeContext, SerdeError};
+use millstream::dsl::serde::{OptionSerde, Serde, SerdeContext, SerdeError};
 use prost::{Message, Name};
 
 use super::{Protobuf, split_indexes};
@@ -13,7 +13,8 @@ use crate::serde::SchemaSerde;
 type Result<T> = std::result::Result<T, SerdeError>;
 /// The topic context of a record, or `None` for a state store.
 type TopicContext<'a> = Option<&'a SerdeContext<'a>>;
-type Read<E> = Box<dyn Fn(&[u8], TopicContext<'_>) -> Result<E> + Send + Sync>;
+/// Deserializes one variant. Returns `None` if the record is another message.
+type Read<E> = Box<dyn Fn(&[u8], TopicContext<'_>) -> Result<Option<E>> + Send + Sync>;
 /// Serializes one variant. Returns `None` if the value is another variant.
 type Write<E> = Box<dyn Fn(&E, TopicContext<'_>, &mut Vec<u8>) -> Option<Result<()>> + Send + Sync>;
 
@@ -26,6 +27,7 @@ pub struct ProtobufEnum<E> {
     variants: Vec<(Read<E>, Write<E>)>,
     /// Caches the variant index for a record's schema ID and message indexes. Entry 0 is for stores, and 1 for topics.
     variant_cache: [RwLock<HashMap<Vec<u8>, usize>>; 2],
+    ignores_other_types: bool,
 }
 millstream::internal::dsl::opaque_debug!(ProtobufEnum<E>);
 
@@ -34,6 +36,7 @@ impl<E> Default for ProtobufEnum<E> {
         Self {
             variants: Vec::new(),
             variant_cache: Default::default(),
+            ignores_other_types: false,
         }
     }
 }
@@ -52,16 +55,7 @@ impl<E: 'static> ProtobufEnum<E> {
     ) -> Self {
         let reader = Arc::new(serde);
         let writer = reader.clone();
-        let read: Read<E> = Box::new(move |bytes, context| {
-            let Some(context) = context else {
-                return reader.deserialize(bytes).map(wrap);
-            };
-            let mut message = None;
-            reader.deserialize_at(bytes, context, &mut message)?;
-            message
-                .map(wrap)
-                .ok_or_else(|| SerdeError::new("the record has no message"))
-        });
+        let read: Read<E> = Box::new(move |bytes, context| Ok(reader.read_own_type(bytes, context)?.map(wrap)));
         let write: Write<E> = Box::new(move |value, context, out| {
             unwrap(value).map(|message| match context {
                 Some(context) => writer.serialize_at(message, context, out),
@@ -70,6 +64,13 @@ impl<E: 'static> ProtobufEnum<E> {
         });
         self.variants.push((read, write));
         self
+    }
+
+    /// Reads a message without a variant as `None`, like [`SchemaSerde::ignore_other_types`].
+    #[must_use]
+    pub fn ignore_other_types(mut self) -> OptionSerde<E> {
+        self.ignores_other_types = true;
+        OptionSerde::new(self)
     }
 
     fn write(&self, value: &E, context: TopicContext<'_>, out: &mut Vec<u8>) -> Result<()> {
@@ -82,7 +83,7 @@ impl<E: 'static> ProtobufEnum<E> {
         })?
     }
 
-    fn read(&self, bytes: &[u8], context: TopicContext<'_>) -> Result<E> {
+    fn read(&self, bytes: &[u8], context: TopicContext<'_>) -> Result<Option<E>> {
         let in_header = context.and_then(|context| context.headers.last(header(context.is_key))?.value);
         let framed = in_header.as_deref().unwrap_or(bytes);
         let (_, payload) = split_indexes(SchemaId::split(framed)?.1)?;
@@ -93,24 +94,22 @@ impl<E: 'static> ProtobufEnum<E> {
         if let Some(index) = get(variant_cache, prefix) {
             return self.variants[index].0(bytes, context);
         }
-        // Try the variants in turn. Each variant's serde rejects the records of all other messages.
-        let mut errors = Vec::new();
         for (index, (read, _)) in self.variants.iter().enumerate() {
-            match read(bytes, context) {
-                Ok(value) => {
-                    put(variant_cache, prefix.to_vec(), index);
-                    return Ok(value);
-                }
-                Err(error) if error.is_unavailable() => return Err(error),
-                Err(error) => errors.push(error.to_string()),
+            if let Some(value) = read(bytes, context)? {
+                put(variant_cache, prefix.to_vec(), index);
+                return Ok(Some(value));
             }
         }
-        let name = std::any::type_name::<E>();
-        Err(SerdeError::new(format!(
-            "the record fits no variant of `{name}`: {}",
-            errors.join("; ")
-        )))
+        Ok(None)
     }
+}
+
+fn no_variant_error<E>() -> SerdeError {
+    let name = std::any::type_name::<E>();
+    SerdeError::new(format!(
+        "the record fits no variant of `{name}`; add its message with `variant`, or skip such records with \
+         `ignore_other_types()`"
+    ))
 }
 
 impl<E: 'static> Serde<E> for ProtobufEnum<E> {
@@ -118,13 +117,16 @@ impl<E: 'static> Serde<E> for ProtobufEnum<E> {
         self.write(value, None, out)
     }
     fn deserialize(&self, bytes: &[u8]) -> Result<E> {
-        self.read(bytes, None)
+        self.read(bytes, None)?.ok_or_else(no_variant_error::<E>)
     }
     fn serialize_at(&self, value: &E, context: &SerdeContext<'_>, out: &mut Vec<u8>) -> Result<()> {
         self.write(value, Some(context), out)
     }
     fn deserialize_at(&self, bytes: &[u8], context: &SerdeContext<'_>, value: &mut Option<E>) -> Result<()> {
-        *value = Some(self.read(bytes, Some(context))?);
-        Ok(())
+        *value = self.read(bytes, Some(context))?;
+        match value.is_some() || self.ignores_other_types {
+            true => Ok(()),
+            false => Err(no_variant_error::<E>()),
+        }
     }
 }

@@ -43,7 +43,7 @@ pub enum RegistryError {
 
 impl RegistryError {
     /// Returns whether a retry may succeed.
-    pub(super) fn is_temporary(&self) -> bool {
+    pub(crate) fn is_temporary(&self) -> bool {
         match self {
             Self::Unreachable { .. } => true,
             Self::Refused { status, .. } => matches!(status, 408 | 429 | 500..),

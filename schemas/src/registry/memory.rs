@@ -1,7 +1,7 @@
 //! An in-process registry for tests.
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use super::{Backend, Registered, RegistryError, Result, Schema};
+use super::{Backend, Registered, RegistryError, Result, Rule, Schema};
 use crate::framing::SchemaId;
 
 #[derive(Default)]
@@ -36,6 +36,7 @@ impl Contents {
             guid: Some(guid(id)),
             version: u32::try_from(index.ok_or_else(|| not_found_error(subject))? + 1).ok(),
             schema: self.schema(id).cloned(),
+            rules: Vec::new(),
         })
     }
 }
@@ -43,6 +44,13 @@ impl Contents {
 /// Returns a GUID that is unique for each ID.
 fn guid(id: u32) -> [u8; 16] {
     u128::from(id).to_be_bytes()
+}
+
+fn number(id: SchemaId) -> Option<u32> {
+    match id {
+        SchemaId::Number(number) => Some(number),
+        SchemaId::Guid(id) => u32::try_from(u128::from_be_bytes(id)).ok(),
+    }
 }
 
 fn not_found_error(subject: &str) -> RegistryError {
@@ -61,14 +69,17 @@ impl Backend for Memory {
     fn address(&self) -> String {
         "in memory".to_owned()
     }
-    fn by_id(&self, id: SchemaId, _: &str) -> Result<Schema> {
-        let number = match id {
-            SchemaId::Number(number) => Some(number),
-            SchemaId::Guid(id) => u32::try_from(u128::from_be_bytes(id)).ok(),
-        };
+    fn by_id(&self, id: SchemaId, _: &str) -> Result<(Schema, Vec<Rule>)> {
+        let found = number(id).and_then(|number| self.lock().schema(number).cloned());
+        Ok((found.ok_or_else(|| not_found_error(""))?, Vec::new()))
+    }
+    fn versions_of(&self, id: SchemaId, _: &str) -> Result<Vec<(String, u32)>> {
         let contents = self.lock();
-        let found = number.and_then(|number| contents.schema(number));
-        found.cloned().ok_or_else(|| not_found_error(""))
+        let of_id = contents.versions.iter().filter(|(_, known)| Some(*known) == number(id));
+        let with_version = |(subject, id): &(String, u32)| {
+            Some((subject.clone(), contents.registered(subject, Some(*id)).ok()?.version?))
+        };
+        Ok(of_id.filter_map(with_version).collect())
     }
     fn register(&self, subject: &str, schema: &Schema, _: bool) -> Result<Registered> {
         let mut contents = self.lock();

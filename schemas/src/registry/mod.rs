@@ -4,6 +4,7 @@ mod builder;
 mod error;
 mod memory;
 mod rest;
+mod rule;
 mod schema;
 mod serializer;
 
@@ -17,6 +18,7 @@ use std::time::{Duration, Instant};
 
 pub use builder::RegistryBuilder;
 pub use error::RegistryError;
+pub(crate) use rule::{Operation, Rule};
 pub(crate) use schema::Registered;
 pub use schema::{Reference, Schema, SchemaKind};
 
@@ -35,7 +37,9 @@ const RETRY_BACKOFF: std::ops::Range<Duration> = Duration::from_millis(100)..Dur
 /// The operations of a remote or in-memory registry. Each call makes one attempt; `with_retries` repeats it.
 trait Backend: Send + Sync {
     fn address(&self) -> String;
-    fn by_id(&self, id: SchemaId, subject: &str) -> Result<Schema>;
+    fn by_id(&self, id: SchemaId, subject: &str) -> Result<(Schema, Vec<Rule>)>;
+    /// Returns each subject and version that has this schema, also deleted ones.
+    fn versions_of(&self, id: SchemaId, subject: &str) -> Result<Vec<(String, u32)>>;
     /// Registers a schema. Identical schemas get the same ID.
     fn register(&self, subject: &str, schema: &Schema, normalize: bool) -> Result<Registered>;
     fn find(&self, subject: &str, schema: &Schema, normalize: bool) -> Result<Registered>;
@@ -45,14 +49,19 @@ trait Backend: Send + Sync {
 
 /// A caching schema registry client. Cheap to clone; its serdes share the cache.
 #[derive(Clone)]
-pub struct SchemaRegistry(Arc<Inner>);
+pub struct SchemaRegistry {
+    shared: Arc<Inner>,
+    ignored_rules: Vec<String>,
+}
+
+type SchemaAndRules = (Arc<Schema>, Arc<[Rule]>);
 
 struct Inner {
     backend: Box<dyn Backend>,
     retry_timeout: Duration,
     settings: SerializerSettings,
     /// The cached schemas, by ID and schema context.
-    schemas: RwLock<HashMap<(SchemaId, String), Arc<Schema>>>,
+    schemas: RwLock<HashMap<(SchemaId, String), SchemaAndRules>>,
     /// The IDs that the registry does not know, each with the time of its last lookup.
     missing: RwLock<HashMap<(SchemaId, String), Instant>>,
 }
@@ -145,13 +154,27 @@ impl SchemaRegistry {
     }
 
     fn new(backend: Box<dyn Backend>, retry_timeout: Duration, settings: SerializerSettings) -> Self {
-        Self(Arc::new(Inner {
+        let shared = Arc::new(Inner {
             backend,
             retry_timeout,
             settings,
             schemas: RwLock::default(),
             missing: RwLock::default(),
-        }))
+        });
+        let ignored_rules = Vec::new();
+        Self { shared, ignored_rules }
+    }
+
+    /// Returns a client with the same cache, all of whose serdes [ignore](crate::SchemaSerde::ignore_rule) this rule.
+    #[must_use]
+    pub fn ignore_rule(&self, name: &str) -> Self {
+        let mut registry = self.clone();
+        registry.ignored_rules.push(name.to_owned());
+        registry
+    }
+
+    pub(crate) fn ignores_rule(&self, name: &str) -> bool {
+        self.ignored_rules.iter().any(|ignored| ignored == name)
     }
 
     /// Registers a schema under a subject and returns its schema ID, which is the same for all subjects.
@@ -159,7 +182,7 @@ impl SchemaRegistry {
     /// # Errors
     /// Fails if the registry is unreachable or rejects the schema, for example as incompatible with earlier versions.
     pub fn register(&self, subject: &str, schema: &Schema) -> Result<u32> {
-        self.register_schema(subject, schema, self.0.settings.normalize)
+        self.register_schema(subject, schema, self.shared.settings.normalize)
             .map(|registered| registered.id)
     }
 
@@ -168,7 +191,7 @@ impl SchemaRegistry {
     /// # Errors
     /// Fails if the ID is unknown or the registry is unreachable.
     pub fn schema(&self, number: u32) -> Result<Arc<Schema>> {
-        self.by_id(SchemaId::Number(number), "")
+        self.by_id(SchemaId::Number(number), "").map(|(schema, _)| schema)
     }
 
     /// Returns the latest version of a subject.
@@ -191,26 +214,46 @@ impl SchemaRegistry {
         self.with_retries(|backend| backend.version(subject, None))
     }
 
+    pub(crate) fn version(&self, subject: &str, version: u32) -> Result<Registered> {
+        self.with_retries(|backend| backend.version(subject, Some(version)))
+    }
+
+    pub(crate) fn versions_of(&self, id: SchemaId, subject: &str) -> Result<Vec<(String, u32)>> {
+        self.with_retries(|backend| backend.versions_of(id, subject))
+    }
+
+    /// Returns the rules of a version. The response to a registration may lack those that the registry has added.
+    pub(crate) fn rules_of(&self, registered: &Registered, subject: &str) -> Result<Vec<Rule>> {
+        if registered.schema.is_some() {
+            return Ok(registered.rules.clone());
+        }
+        // A replica may not have the new ID yet. `by_id` would remember that, and then fail records that have the ID.
+        match self.with_retries(|backend| backend.by_id(SchemaId::Number(registered.id), subject)) {
+            Err(RegistryError::Missing { .. }) => Ok(registered.rules.clone()),
+            found => Ok(found?.1),
+        }
+    }
+
     pub(crate) fn settings(&self) -> &SerializerSettings {
-        &self.0.settings
+        &self.shared.settings
     }
 
     /// Returns the schema with this ID. IDs are unique only within a schema context, so `subject` selects the context.
-    pub(crate) fn by_id(&self, id: SchemaId, subject: &str) -> Result<Arc<Schema>> {
+    pub(crate) fn by_id(&self, id: SchemaId, subject: &str) -> Result<SchemaAndRules> {
         let key = (id, context_of(subject).unwrap_or_default().to_owned());
-        if let Some(known) = get(&self.0.schemas, &key) {
+        if let Some(known) = get(&self.shared.schemas, &key) {
             return Ok(known);
         }
         let missing = || RegistryError::Missing {
             what: format!("a schema with the number {id}"),
         };
-        if get(&self.0.missing, &key).is_some_and(|since| since.elapsed() < MISSING_ID_TTL) {
+        if get(&self.shared.missing, &key).is_some_and(|since| since.elapsed() < MISSING_ID_TTL) {
             return Err(missing());
         }
         match self.with_retries(|backend| backend.by_id(id, subject)) {
-            Ok(schema) => Ok(put(&self.0.schemas, key, Arc::new(schema))),
+            Ok((schema, rules)) => Ok(put(&self.shared.schemas, key, (Arc::new(schema), rules.into()))),
             Err(RegistryError::Missing { .. }) => {
-                let mut known = self.0.missing.write().unwrap_or_else(PoisonError::into_inner);
+                let mut known = self.shared.missing.write().unwrap_or_else(PoisonError::into_inner);
                 if known.len() >= MAX_MISSING_IDS {
                     known.clear();
                 }
@@ -234,8 +277,7 @@ impl SchemaRegistry {
                 continue;
             }
             let subject = in_context_of(subject, &reference.subject);
-            let response = self.with_retries(|backend| backend.version(&subject, Some(reference.version)))?;
-            let referenced_schema = response.schema.unwrap_or_default();
+            let referenced_schema = self.version(&subject, reference.version)?.schema.unwrap_or_default();
             self.add_references(&referenced_schema, &subject, found)?;
             found.push((reference.name.clone(), referenced_schema));
         }
@@ -247,9 +289,9 @@ impl SchemaRegistry {
     fn with_retries<T>(&self, request: impl Fn(&dyn Backend) -> Result<T>) -> Result<T> {
         let (start, mut backoff) = (Instant::now(), RETRY_BACKOFF.start);
         loop {
-            match request(&*self.0.backend) {
-                Err(error) if error.is_temporary() && start.elapsed() + backoff < self.0.retry_timeout => {
-                    tracing::warn!(%error, retry_timeout = ?self.0.retry_timeout, "retrying a request to the schema registry");
+            match request(&*self.shared.backend) {
+                Err(error) if error.is_temporary() && start.elapsed() + backoff < self.shared.retry_timeout => {
+                    tracing::warn!(%error, retry_timeout = ?self.shared.retry_timeout, "retrying a request to the schema registry");
                     thread::sleep(backoff);
                     backoff = (backoff * 2).min(RETRY_BACKOFF.end);
                 }
@@ -263,7 +305,7 @@ impl SchemaRegistry {
 impl fmt::Debug for SchemaRegistry {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_tuple("SchemaRegistry")
-            .field(&self.0.backend.address())
+            .field(&self.shared.backend.address())
             .finish()
     }
 }

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use ureq::Agent;
 
 use super::authorization::Authorization;
-use super::{Backend, Reference, Registered, RegistryError, Result, Schema, SchemaKind};
+use super::{Backend, Reference, Registered, RegistryError, Result, Rule, Schema, SchemaKind};
 use crate::framing::{self, SchemaId};
 use crate::subject::context_of;
 
@@ -163,6 +163,7 @@ fn parse_registration(reply: &Value) -> Result<Registered> {
         guid: reply["guid"].as_str().and_then(framing::guid),
         version: number(&reply["version"]),
         schema: reply["schema"].is_string().then(|| schema(reply)).transpose()?,
+        rules: Rule::parse_all(&reply["ruleSet"]),
     })
 }
 
@@ -183,7 +184,7 @@ impl Backend for Rest {
     fn address(&self) -> String {
         self.addresses.join(",")
     }
-    fn by_id(&self, id: SchemaId, subject: &str) -> Result<Schema> {
+    fn by_id(&self, id: SchemaId, subject: &str) -> Result<(Schema, Vec<Rule>)> {
         let path = match id {
             SchemaId::Number(number) if context_of(subject).is_some() => format!(
                 "/schemas/ids/{number}?subject={}",
@@ -192,7 +193,27 @@ impl Backend for Rest {
             SchemaId::Number(number) => format!("/schemas/ids/{number}"),
             SchemaId::Guid(_) => format!("/schemas/guids/{id}"),
         };
-        schema(&self.request_with_failover("a schema with this ID", &path, None)?)
+        let reply = self.request_with_failover("a schema with this ID", &path, None)?;
+        Ok((schema(&reply)?, Rule::parse_all(&reply["ruleSet"])))
+    }
+    fn versions_of(&self, id: SchemaId, subject: &str) -> Result<Vec<(String, u32)>> {
+        let (what, context) = ("the subjects of a schema", context_of(subject));
+        let id = match id {
+            SchemaId::Number(number) => number,
+            // A GUID has an ID in each schema context.
+            SchemaId::Guid(_) => {
+                let reply = self.request_with_failover(what, &format!("/schemas/guids/{id}/ids"), None)?;
+                let name = context.map_or(".", |context| context.trim_matches(':'));
+                let own = reply.as_array().into_iter().flatten().find(|id| id["context"] == name);
+                own.and_then(|own| number(&own["id"]))
+                    .ok_or_else(|| incomplete_response("the schema ID"))?
+            }
+        };
+        let scope = context.map(|_| format!("&subject={}", utf8_percent_encode(subject, NON_ALPHANUMERIC)));
+        let path = format!("/schemas/ids/{id}/versions?deleted=true{}", scope.unwrap_or_default());
+        let reply = self.request_with_failover(what, &path, None)?;
+        let pair = |entry: &Value| Some((entry["subject"].as_str()?.to_owned(), number(&entry["version"])?));
+        Ok(reply.as_array().into_iter().flatten().filter_map(pair).collect())
     }
     fn register(&self, subject: &str, schema: &Schema, normalize: bool) -> Result<Registered> {
         let what = format!("to register this schema under the subject `{subject}`");

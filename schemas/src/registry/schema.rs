@@ -1,4 +1,5 @@
 //! Schemas and references as a registry stores them.
+use super::Rule;
 
 /// The schema format.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
@@ -62,4 +63,5 @@ pub(crate) struct Registered {
     pub(crate) version: Option<u32>,
     /// The schema. `None` in the response to a registration, because the caller has just sent the schema.
     pub(crate) schema: Option<Schema>,
+    pub(crate) rules: Vec<Rule>,
 }

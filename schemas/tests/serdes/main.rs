@@ -9,6 +9,7 @@ mod connect_columns;
 mod connect_written;
 mod debezium_source;
 mod debezium_tables;
+mod event_types;
 #[path = "../../../tests/support/forwarding.rs"]
 mod forwarding;
 mod keys;
@@ -18,6 +19,7 @@ mod recorded;
 mod registry_settings;
 mod released;
 mod remote_registry;
+mod rules;
 mod shop;
 mod state_subjects;
 mod support;

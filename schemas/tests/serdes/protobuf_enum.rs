@@ -65,3 +65,21 @@ fn a_message_without_a_variant_is_an_error_in_both_directions() -> Outcome {
     assert_fails(write(&events, &Event::Purchase(purchase())), "ProtobufEnum::variant");
     Ok(())
 }
+
+#[test]
+fn a_message_without_a_variant_can_be_ignored() -> Outcome {
+    let registry = SchemaRegistry::in_memory();
+    let bytes = write(&registry.protobuf(PROTOBUF)?, &purchase())?;
+    assert_fails(read_from("out", &events(&registry)?, &bytes), "`ignore_other_types()`");
+    assert_eq!(
+        read_from("out", &events(&registry)?.ignore_other_types(), &bytes)?,
+        None
+    );
+    let (places, purchases) = (registry.protobuf::<Place>(PROTOBUF)?, registry.protobuf(PROTOBUF)?);
+    assert_eq!(read_from("out", &places.ignore_other_types(), &bytes)?, None);
+    assert_eq!(
+        read_from("out", &purchases.ignore_other_types(), &bytes)?,
+        Some(purchase())
+    );
+    Ok(())
+}

@@ -9,21 +9,6 @@ use serde_json::json;
 
 use crate::support::*;
 
-/// Starts a mock registry on loopback and returns its URL. `respond` maps a lower-case request head to status and body.
-fn serve(respond: impl Fn(&str) -> (u16, serde_json::Value) + Send + 'static) -> Outcome<String> {
-    let listener = std::net::TcpListener::bind("127.0.0.1:0")?;
-    let address = format!("http://{}", listener.local_addr()?);
-    std::thread::spawn(move || {
-        for mut stream in listener.incoming().take(20).flatten() {
-            if let Some((head, _)) = read_request(&mut stream) {
-                let (status, body) = respond(&head.to_lowercase());
-                let _ = write_response(&mut stream, status, &body.to_string());
-            }
-        }
-    });
-    Ok(address)
-}
-
 /// Joins the stream `in` with the table `owners`, whose values have this serde, and writes to `out`.
 fn owner_join_driver(owners: impl Serde<Key> + 'static) -> Outcome<TopologyTestDriver> {
     let builder = StreamsBuilder::like_kafka_streams();
@@ -173,7 +158,10 @@ fn serializer_settings_are_applied_or_rejected() -> Outcome {
         ("key.subject.name.strategy", by_record, "t-value/versions"),
         ("use.schema.id", "-1", "t-value/versions"),
     ] {
-        assert_eq!(requests((name, value), Some("t"), "")?, [path]);
+        // The first request asks for the rules of the latest version.
+        let paths = requests((name, value), Some("t"), "")?;
+        assert!(paths.len() <= 2 && paths[0].ends_with("/versions/latest"), "{paths:?}");
+        assert_eq!(paths.last().unwrap(), path);
     }
     for name in [
         "use.schema.id",
@@ -255,7 +243,7 @@ fn an_expired_token_is_renewed() -> Outcome {
 #[test]
 fn the_settings_file_of_the_application_configures_the_registry() -> Outcome {
     let url = serve(
-        |head| match head.contains("bearer secret") && !head.contains("/versions") {
+        |head| match head.contains("bearer secret") && !head.contains("/versions ") {
             true => (200, json!({"id": 9, "version": 1, "schema": KEY})),
             false => (401, json!({})),
         },

@@ -2,7 +2,7 @@
 use std::fmt::Debug;
 use std::io::{self, Read, Write};
 
-use millstream::dsl::serde::SerdeContext;
+use millstream::dsl::serde::{SerdeContext, SerdeError};
 use millstream::prelude::*;
 use millstream_schemas::{Schema, SchemaRegistry};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
@@ -36,6 +36,13 @@ pub(crate) fn write<T>(serde: &impl Serde<T>, value: &T) -> Outcome<Vec<u8>> {
     let mut bytes = Vec::new();
     serde.serialize_at(value, &SerdeContext::value("out", &Headers::new()), &mut bytes)?;
     Ok(bytes)
+}
+
+/// Deserializes a record value of `topic`.
+pub(crate) fn read_from<T>(topic: &str, serde: &impl Serde<T>, bytes: &[u8]) -> Result<T, SerdeError> {
+    let mut value = None;
+    serde.deserialize_at(bytes, &SerdeContext::value(topic, &Headers::new()), &mut value)?;
+    Ok(value.unwrap())
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -82,6 +89,21 @@ pub(crate) fn write_response(stream: &mut impl Write, status: u16, body: &str) -
     let head = format!("HTTP/1.1 {status} x\r\nconnection: close\r\ncontent-length: {length}\r\n\r\n");
     stream.write_all((head + body).as_bytes())?;
     stream.flush()
+}
+
+/// Starts a mock registry on loopback and returns its URL. `respond` maps a lower-case request head to status and body.
+pub(crate) fn serve(respond: impl Fn(&str) -> (u16, serde_json::Value) + Send + 'static) -> Outcome<String> {
+    let listener = std::net::TcpListener::bind("127.0.0.1:0")?;
+    let address = format!("http://{}", listener.local_addr()?);
+    std::thread::spawn(move || {
+        for mut stream in listener.incoming().take(50).flatten() {
+            if let Some((head, _)) = read_request(&mut stream) {
+                let (status, body) = respond(&head.to_lowercase());
+                let _ = write_response(&mut stream, status, &body.to_string());
+            }
+        }
+    });
+    Ok(address)
 }
 
 /// Asserts that the error contains the given text, and does not quote the test value `secret`.

@@ -2,103 +2,24 @@
 //!
 //! *State* here means the bytes in state stores and their changelogs. They are serialized without a topic name, so
 //! their subject cannot be derived from a topic. `resolve_state` chooses the subject.
+mod event_types;
+mod format;
+mod rules;
+
 use std::collections::HashMap;
 use std::sync::{Arc, OnceLock, RwLock};
 
 use millstream::dsl::serde::{Serde, SerdeContext, SerdeError};
 
 use crate::framing::{SchemaId, header};
-use crate::registry::{Reference, Registered, RegistryError, Schema, SchemaRegistry, get, put};
+use crate::registry::{Operation, Reference, Registered, RegistryError, Schema, SchemaRegistry, get, put};
 use crate::subject::{SubjectName, context_of, in_context_of, subject_of_content};
+pub use format::Format;
+pub(crate) use format::Variant;
 
 /// Protobuf files that are built into Confluent's registry, so Java clients register no subject for them. Other
 /// registries may lack these files. They are therefore still referenced if they are registered or can be registered.
 pub(crate) const CONFLUENT_IMPORTS: [&str; 2] = ["confluent/meta.proto", "confluent/type/decimal.proto"];
-
-/// A schema-based encoding of one type. Implemented by `Avro`, `Protobuf` and `Json`.
-pub trait Format: Send + Sync + 'static {
-    /// The type of the values.
-    type Value;
-    /// Prepared state for serializing with one schema.
-    type Writer: Send + Sync + 'static;
-    /// Prepared state for deserializing data written with one schema.
-    type Reader: Send + Sync + 'static;
-
-    /// Returns the schema of the type. Its references are identified by name, and have no version yet.
-    fn schema(&self) -> &Schema;
-    /// The full name of the type in its schema.
-    fn name(&self) -> &str;
-    /// Returns the referenced schemas by name, dependencies first.
-    fn needed(&self) -> &[(String, Schema)] {
-        &[]
-    }
-    /// Prepares to serialize with `other`, if given, or with the type's own schema.
-    ///
-    /// # Errors
-    /// Fails if the type cannot be serialized with that schema.
-    fn writer(&self, other: Option<(&Schema, &[(String, Schema)])>) -> Result<Self::Writer, SerdeError>;
-    /// Prepares to deserialize records that were written with the schema `written` and its `references`.
-    ///
-    /// # Errors
-    /// Fails if the type cannot be read from records with this schema.
-    fn reader(&self, written: &Schema, references: &[(String, Schema)]) -> Result<Self::Reader, SerdeError>;
-    /// Returns the bytes between the schema ID and the payload, such as Protobuf message indexes.
-    fn choice(&self) -> &[u8] {
-        &[]
-    }
-    /// Splits the `choice` prefix from the payload.
-    ///
-    /// # Errors
-    /// Fails if the prefix is missing.
-    fn split_choice<'a>(&self, bytes: &'a [u8]) -> Result<(&'a [u8], &'a [u8]), SerdeError> {
-        Ok((&[], bytes))
-    }
-    /// Returns the `choice` prefix from the bytes that follow the schema ID in a header.
-    #[doc(hidden)]
-    fn split_header<'a>(&self, rest: &'a [u8]) -> Result<&'a [u8], SerdeError> {
-        Ok(self.split_choice(rest)?.0)
-    }
-    /// Appends the payload.
-    ///
-    /// # Errors
-    /// Fails if the value does not fit the schema.
-    fn write(&self, writer: &Self::Writer, value: &Self::Value, out: &mut Vec<u8>) -> Result<(), SerdeError>;
-    /// Reads a payload.
-    ///
-    /// # Errors
-    /// Fails if the payload does not match the type.
-    fn read(&self, reader: &Self::Reader, choice: &[u8], payload: &[u8]) -> Result<Self::Value, SerdeError>;
-    /// Appends a payload for a store or an internal topic. Default: [`write`](Self::write).
-    ///
-    /// # Errors
-    /// Fails if the value does not fit the schema.
-    fn write_state(&self, writer: &Self::Writer, value: &Self::Value, out: &mut Vec<u8>) -> Result<(), SerdeError> {
-        self.write(writer, value, out)
-    }
-    /// Appends the payload of a key. Returns `None` if keys are written like values.
-    #[doc(hidden)]
-    fn write_key(&self, _key: &Self::Value, _out: &mut Vec<u8>) -> Option<Result<(), SerdeError>> {
-        None
-    }
-    /// Reads a payload from a store or an internal topic. Default: [`read`](Self::read).
-    ///
-    /// # Errors
-    /// Fails if the payload does not match the type.
-    fn read_state(&self, reader: &Self::Reader, choice: &[u8], payload: &[u8]) -> Result<Self::Value, SerdeError> {
-        self.read(reader, choice, payload)
-    }
-    /// Renders a value as JSON for display.
-    fn json(&self, _value: &Self::Value) -> Option<String> {
-        None
-    }
-    /// Parses user input, such as the key in a query URL.
-    ///
-    /// # Errors
-    /// Fails if the text is not a valid value.
-    fn typed(&self, _text: &str) -> Result<Self::Value, SerdeError> {
-        Err(SerdeError::new("values of this format cannot be parsed from text"))
-    }
-}
 
 /// How the serde obtains the schema ID: it registers its schema, looks its schema up, or uses the latest version.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -113,8 +34,8 @@ enum IdSource {
 /// State stores and changelogs use the same format. [`state_subject`](Self::state_subject) describes their subject.
 ///
 /// A record goes to the deserialization handler if its schema ID is missing or unknown, or if it does not fit the type.
-/// An incompatible schema, a missing reference or wrong credentials stop the task without calling a handler. A registry
-/// that is unreachable or returns 5xx is retried for `retry_timeout` first.
+/// An incompatible schema, a [rule](Self::ignore_rule), a missing reference or wrong credentials stop the task without
+/// calling a handler. A registry that is unreachable or returns 5xx is retried for `retry_timeout` first.
 pub struct SchemaSerde<F: Format> {
     registry: SchemaRegistry,
     pub(crate) format: F,
@@ -123,18 +44,61 @@ pub struct SchemaSerde<F: Format> {
     state_subject: Option<String>,
     source: Option<IdSource>,
     in_header: bool,
+    ignores_other_types: bool,
+    /// Set for tools that display records as they are stored.
+    pub(crate) ignores_all_rules: bool,
     /// The cached schema ID and writer of each topic. Entry 0 is for values, and entry 1 for keys.
     topics: [Targets<F::Writer>; 2],
+    /// Like `topics`, for the values of each of `Format::variants`.
+    variant_topics: Vec<Targets<F::Writer>>,
     state: OnceLock<Arc<Target<F::Writer>>>,
-    /// The cached readers, keyed by `(schema ID, whether the bytes come from a topic)`. The flag is needed because a
-    /// topic and the state may use different schema contexts, in which the same ID means different schemas.
+    /// The cached readers. The origin is part of the key, because it decides the checks, and because a topic and the
+    /// state may use different schema contexts, in which the same ID means different schemas.
     readers: Readers<F::Reader>,
     /// The subject of the first topic that the serde read.
     input_subject: OnceLock<String>,
 }
 millstream::internal::dsl::opaque_debug!(SchemaSerde<F: Format>);
 
-type Readers<R> = RwLock<HashMap<(SchemaId, bool), Arc<R>>>;
+type Readers<R> = RwLock<HashMap<(SchemaId, Origin), Arc<Written<R>>>>;
+
+/// Where bytes are read from.
+#[derive(Clone, Copy, PartialEq, Eq, Hash)]
+enum Origin {
+    State,
+    InternalTopic,
+    SourceKey,
+    SourceValue,
+}
+
+impl Origin {
+    fn of(context: Option<&SerdeContext<'_>>) -> Self {
+        match context {
+            None => Self::State,
+            Some(context) if is_internal(context) => Self::InternalTopic,
+            Some(context) if context.is_key => Self::SourceKey,
+            Some(_) => Self::SourceValue,
+        }
+    }
+}
+
+/// Everything that is needed to deserialize the records of one schema ID.
+struct Written<R> {
+    reader: R,
+    /// The subjects of the schema, if they decide whether its records are of another type.
+    subjects: Vec<String>,
+    /// The error message, if a rule applies to reading.
+    rule_error: Option<String>,
+}
+
+/// The parts of a serialized key or value that follow its schema ID.
+struct Frame<'a> {
+    choice: &'a [u8],
+    payload: &'a [u8],
+}
+
+/// A variant and its index in the union, or `None` for the whole schema.
+type Branch<'a> = Option<(usize, &'a Variant)>;
 
 type Targets<W> = RwLock<HashMap<String, Arc<Target<W>>>>;
 
@@ -150,11 +114,14 @@ impl<F: Format> SchemaSerde<F> {
     pub(crate) fn new(registry: &SchemaRegistry, format: F) -> Self {
         Self {
             registry: registry.clone(),
+            variant_topics: format.variants().iter().map(|_| RwLock::default()).collect(),
             format,
             subject: None,
             state_subject: None,
             source: None,
             in_header: false,
+            ignores_other_types: false,
+            ignores_all_rules: false,
             topics: Default::default(),
             state: OnceLock::new(),
             readers: RwLock::default(),
@@ -163,6 +130,9 @@ impl<F: Format> SchemaSerde<F> {
     }
 
     /// Sets the subject name strategy. Default: `TOPIC-value` or `TOPIC-key`.
+    ///
+    /// With [`SubjectName::Record`] or [`SubjectName::TopicRecord`], a source value of a type with another name is a
+    /// deserialization error, and each variant of an Avro union is written under the subject of its own type.
     #[must_use]
     pub fn subject(mut self, subject: SubjectName) -> Self {
         self.subject = Some(subject);
@@ -206,30 +176,36 @@ impl<F: Format> SchemaSerde<F> {
         self
     }
 
-    fn target(&self, context: &SerdeContext<'_>) -> Result<Arc<Target<F::Writer>>, SerdeError> {
-        let [values, keys] = &self.topics;
-        let topics = if context.is_key { keys } else { values };
+    fn target(&self, value: &F::Value, context: &SerdeContext<'_>) -> Result<Arc<Target<F::Writer>>, SerdeError> {
+        let variant = self.variant_to_write(value, context)?;
+        let topics = variant.map_or(&self.topics[usize::from(context.is_key)], |(index, _)| {
+            &self.variant_topics[index]
+        });
         if let Some(known) = get(topics, context.topic) {
             return Ok(known);
         }
-        let (settings, subject) = (self.registry.settings(), self.subject_at(context));
-        let found = if is_internal(context) {
-            self.resolve(&subject, self.state_source(), false)?
-        } else {
-            // As in Confluent's serializers, `auto.register.schemas=true` takes precedence over `use.latest.version`.
-            let latest = (settings.use_latest && settings.auto_register != Some(true)).then_some(IdSource::Latest);
-            let mut found = self.resolve(
-                &subject,
-                self.source.or(latest).unwrap_or(self.state_source()),
-                settings.normalize,
-            )?;
-            found.in_header |= settings.id_in_header[usize::from(context.is_key)];
-            found
+        let found = match is_internal(context) {
+            true => self.resolve_own(&self.subject_at(context), self.state_source())?,
+            false => self.resolve_output(context, variant)?,
         };
         Ok(put(topics, context.topic.to_owned(), Arc::new(found)))
     }
 
-    fn subject_at(&self, context: &SerdeContext<'_>) -> String {
+    fn resolve_output(&self, context: &SerdeContext<'_>, variant: Branch<'_>) -> Result<Target<F::Writer>, SerdeError> {
+        let (settings, source) = (self.registry.settings(), self.topic_source());
+        let variant = self.unless_only_union_is_registered(variant, context)?;
+        let subject = self.subject_of(variant, context);
+        if source != IdSource::Latest {
+            self.check_latest_rules(&subject)?;
+        }
+        let (registered, writer) = self.resolve(&subject, variant, source, settings.normalize)?;
+        self.check_write_rules(&registered, &subject)?;
+        let mut target = self.target_of(&registered, writer);
+        target.in_header |= settings.id_in_header[usize::from(context.is_key)];
+        Ok(target)
+    }
+
+    fn strategy_at(&self, context: &SerdeContext<'_>) -> &SubjectName {
         // Internal topics ignore the registry-wide strategy. A different subject could give a different schema ID. That
         // ID is part of each stored key, so the stores would no longer find their rows.
         let default = if is_internal(context) {
@@ -237,10 +213,24 @@ impl<F: Format> SchemaSerde<F> {
         } else {
             &self.registry.settings().subject[usize::from(context.is_key)]
         };
-        self.subject
-            .as_ref()
-            .unwrap_or(default)
-            .subject_for(context, self.format.name())
+        self.subject.as_ref().unwrap_or(default)
+    }
+
+    fn subject_at(&self, context: &SerdeContext<'_>) -> String {
+        self.subject_of(None, context)
+    }
+
+    fn subject_of(&self, variant: Branch<'_>, context: &SerdeContext<'_>) -> String {
+        let name = variant.map_or(self.format.name(), |(_, variant)| &variant.name);
+        self.strategy_at(context).subject_for(context, name)
+    }
+
+    /// Returns the schema source for topics that are not internal.
+    fn topic_source(&self) -> IdSource {
+        let settings = self.registry.settings();
+        // As in Confluent's serializers, `auto.register.schemas=true` takes precedence over `use.latest.version`.
+        let latest = (settings.use_latest && settings.auto_register != Some(true)).then_some(IdSource::Latest);
+        self.source.or(latest).unwrap_or(self.state_source())
     }
 
     /// Returns the schema source for bytes that end up in state. The registry-wide `use.latest.version` does not apply:
@@ -284,23 +274,25 @@ impl<F: Format> SchemaSerde<F> {
             &self.state_subject,
             application.or_else(millstream::internal::current_application_id),
         ) {
-            (Some(subject), _) => return self.resolve(subject, source, false),
+            (Some(subject), _) => return self.resolve_own(subject, source),
             (_, Some(application)) => format!("{application}-{name}-state"),
             _ if input.is_some() => subject_of_content(name, &self.format.schema().text),
-            _ => return self.resolve(name, source, false),
+            _ => return self.resolve_own(name, source),
         };
         let writer = self.format.writer(None)?;
         if source == IdSource::Latest && none_if_not_found(self.registry.latest(name))?.is_some() {
-            return self.resolve(name, source, false);
+            return self.resolve_own(name, source);
         }
         // Earlier releases used the type's name as the subject. Try it first, so that stored keys keep their schema ID.
         for subject in [name, &default_subject].into_iter().chain(input.map(String::as_str)) {
-            if let Some(registered) = none_if_not_found(self.register_or_find(subject, IdSource::LookedUp, false))? {
-                return Ok(self.target_of(&registered, writer));
+            if let Some(registered) =
+                none_if_not_found(self.register_or_find(subject, None, IdSource::LookedUp, false))?
+            {
+                return self.own_target(subject, &registered, writer);
             }
         }
         if source == IdSource::Registered {
-            return self.resolve(&default_subject, source, false);
+            return self.resolve_own(&default_subject, source);
         }
         Err(SerdeError::unavailable(format!(
             "a state store needs the schema of `{name}`, which this serde may not register; \
@@ -308,18 +300,44 @@ impl<F: Format> SchemaSerde<F> {
         )))
     }
 
+    /// Resolves the schema for state or an internal topic.
+    fn resolve_own(&self, subject: &str, source: IdSource) -> Result<Target<F::Writer>, SerdeError> {
+        let (registered, writer) = self.resolve(subject, None, source, false)?;
+        self.own_target(subject, &registered, writer)
+    }
+
+    /// Only the application reads these bytes, so the rules that matter are those that would stop it from doing so.
+    fn own_target(
+        &self,
+        subject: &str,
+        registered: &Registered,
+        writer: F::Writer,
+    ) -> Result<Target<F::Writer>, SerdeError> {
+        self.check_rules(&registered.rules, Operation::Read, subject)?;
+        Ok(self.target_of(registered, writer))
+    }
+
     /// Registers or looks up the schema. A registry failure is an `unavailable` error, so no handler skips the record.
-    fn resolve(&self, subject: &str, source: IdSource, normalize: bool) -> Result<Target<F::Writer>, SerdeError> {
+    fn resolve(
+        &self,
+        subject: &str,
+        variant: Branch<'_>,
+        source: IdSource,
+        normalize: bool,
+    ) -> Result<(Registered, F::Writer), SerdeError> {
+        let writer = |other: Option<(&Schema, &[(String, Schema)])>| match variant {
+            Some((index, _)) => self.format.variant_writer(index, other),
+            None => self.format.writer(other),
+        };
         if source != IdSource::Latest {
-            let writer = self.format.writer(None)?;
-            let registered = self.register_or_find(subject, source, normalize).map_err(unavailable)?;
-            return Ok(self.target_of(&registered, writer));
+            let writer = writer(None)?;
+            let registered = self.register_or_find(subject, variant, source, normalize);
+            return Ok((registered.map_err(unavailable)?, writer));
         }
         let latest = self.registry.latest(subject).map_err(unavailable)?;
         let schema = latest.schema.clone().unwrap_or_default();
         let references = self.registry.references(&schema, subject).map_err(unavailable)?;
-        let writer = self.format.writer(Some((&schema, &references))).map_err(unavailable)?;
-        Ok(self.target_of(&latest, writer))
+        Ok((latest, writer(Some((&schema, &references))).map_err(unavailable)?))
     }
 
     fn target_of(&self, registered: &Registered, writer: F::Writer) -> Target<F::Writer> {
@@ -332,7 +350,17 @@ impl<F: Format> SchemaSerde<F> {
     }
 
     /// Registers or looks up the schemas that the type references, and then the type's own schema.
-    fn register_or_find(&self, subject: &str, source: IdSource, normalize: bool) -> Result<Registered, RegistryError> {
+    fn register_or_find(
+        &self,
+        subject: &str,
+        variant: Branch<'_>,
+        source: IdSource,
+        normalize: bool,
+    ) -> Result<Registered, RegistryError> {
+        let (own, needed) = match variant {
+            Some((_, variant)) => (&variant.schema, &variant.needed[..]),
+            None => (self.format.schema(), self.format.needed()),
+        };
         let mut references_so_far: Vec<Reference> = Vec::new();
         let with_versions = |schema: &Schema, references_so_far: &[Reference]| {
             let mut schema = schema.clone();
@@ -345,7 +373,7 @@ impl<F: Format> SchemaSerde<F> {
             IdSource::Registered => self.registry.register_schema(subject, schema, normalize),
             _ => self.registry.find_schema(subject, schema, normalize),
         };
-        for (name, schema) in self.format.needed() {
+        for (name, schema) in needed {
             let schema = with_versions(schema, &references_so_far);
             let qualified = in_context_of(subject, name);
             match resolve(&qualified, &schema) {
@@ -364,40 +392,75 @@ impl<F: Format> SchemaSerde<F> {
                 version,
             });
         }
-        resolve(subject, &with_versions(self.format.schema(), &references_so_far))
+        resolve(subject, &with_versions(own, &references_so_far))
     }
 
-    fn read_with(
+    /// Finds the schema ID in the record's header, or else before its payload, and passes the parts to `read`.
+    fn with_frame<T>(
+        &self,
+        bytes: &[u8],
+        context: Option<&SerdeContext<'_>>,
+        read: impl FnOnce(&Written<F::Reader>, Frame<'_>, Origin) -> Result<T, SerdeError>,
+    ) -> Result<T, SerdeError> {
+        let with_headers = context.filter(|context| !context.headers.is_empty());
+        let header_value = with_headers.and_then(|context| context.headers.last(header(context.is_key))?.value);
+        let (id, rest) = SchemaId::split(header_value.as_deref().unwrap_or(bytes))?;
+        let (choice, payload) = match &header_value {
+            Some(_) => (self.format.split_header(rest)?, bytes),
+            None => self.format.split_choice(rest)?,
+        };
+        let origin = Origin::of(context);
+        let written = match get(&self.readers, &(id, origin)) {
+            Some(known) => known,
+            None => put(
+                &self.readers,
+                (id, origin),
+                Arc::new(self.prepare_to_read(id, context)?),
+            ),
+        };
+        read(&written, Frame { choice, payload }, origin)
+    }
+
+    fn prepare_to_read(
         &self,
         id: SchemaId,
         context: Option<&SerdeContext<'_>>,
-        choice: &[u8],
-        payload: &[u8],
-    ) -> Result<F::Value, SerdeError> {
-        let reader = match get(&self.readers, &(id, context.is_some())) {
-            Some(known) => known,
-            None => {
-                let input = context.map(|context| self.subject_at(context));
-                if let Some(input) = &input {
-                    self.input_subject.get_or_init(|| input.clone());
-                } else {
-                    self.check_state_context()?;
-                }
-                let subject = input.as_deref().or(self.state_subject.as_deref()).unwrap_or_default();
-                let schema = self.registry.by_id(id, subject)?;
-                // The schema exists, so a missing reference is a fault of the registry, not of the record.
-                let references = self.registry.references(&schema, subject).map_err(unavailable)?;
-                let reader = self.format.reader(&schema, &references).map_err(|error| {
-                    let name = self.format.name();
-                    SerdeError::new(format!("records with schema {id} cannot be read as `{name}`: {error}"))
-                })?;
-                put(&self.readers, (id, context.is_some()), Arc::new(reader))
-            }
-        };
-        if context.is_none_or(is_internal) {
-            return self.format.read_state(&reader, choice, payload);
+    ) -> Result<Written<F::Reader>, SerdeError> {
+        let input = context.map(|context| self.subject_at(context));
+        if let Some(input) = &input {
+            self.input_subject.get_or_init(|| input.clone());
+        } else {
+            self.check_state_context()?;
         }
-        self.format.read(&reader, choice, payload)
+        let subject = input.as_deref().or(self.state_subject.as_deref()).unwrap_or_default();
+        let (schema, rules) = self.registry.by_id(id, subject)?;
+        // The schema exists, so a missing reference is a fault of the registry, not of the record.
+        let references = self.registry.references(&schema, subject).map_err(unavailable)?;
+        let reader = self.format.reader(&schema, &references).map_err(|error| {
+            let name = self.format.name();
+            SerdeError::new(format!("records with schema {id} cannot be read as `{name}`: {error}"))
+        })?;
+        let mut rule_error = self.rule_error(&rules, Operation::Read, format_args!("schema {id}"));
+        if rule_error.is_none() && matches!(Origin::of(context), Origin::SourceKey | Origin::SourceValue) {
+            rule_error = self.migration_error(id, &schema, subject)?;
+        }
+        Ok(Written {
+            subjects: self.deciding_subjects(id, &reader, context)?,
+            reader,
+            rule_error,
+        })
+    }
+
+    fn decode(&self, written: &Written<F::Reader>, frame: &Frame<'_>, origin: Origin) -> Result<F::Value, SerdeError> {
+        if let Some(message) = &written.rule_error {
+            return Err(SerdeError::unavailable(message));
+        }
+        match origin {
+            Origin::State | Origin::InternalTopic => {
+                self.format.read_state(&written.reader, frame.choice, frame.payload)
+            }
+            Origin::SourceKey | Origin::SourceValue => self.format.read(&written.reader, frame.choice, frame.payload),
+        }
     }
 }
 
@@ -423,6 +486,14 @@ fn none_if_not_found(lookup: Result<Registered, RegistryError>) -> Result<Option
     }
 }
 
+/// Maps every lasting refusal to `None`, for a lookup that a registry may not support or permit.
+fn none_if_refused<T>(lookup: Result<T, RegistryError>) -> Result<Option<T>, SerdeError> {
+    match lookup {
+        Err(error) if error.is_temporary() => Err(unavailable(error)),
+        lookup => Ok(lookup.ok()),
+    }
+}
+
 impl<F: Format> Serde<F::Value> for SchemaSerde<F> {
     fn serialize(&self, value: &F::Value, out: &mut Vec<u8>) -> Result<(), SerdeError> {
         let target = self.state_target()?;
@@ -445,13 +516,17 @@ impl<F: Format> Serde<F::Value> for SchemaSerde<F> {
     }
 
     fn deserialize(&self, bytes: &[u8]) -> Result<F::Value, SerdeError> {
-        let (id, rest) = SchemaId::split(bytes)?;
-        let (choice, payload) = self.format.split_choice(rest)?;
-        self.read_with(id, None, choice, payload)
+        if self.ignores_other_types {
+            let message = "a store has a record of another type; use `ignore_other_types` only for streams";
+            return self.read_own_type(bytes, None)?.ok_or_else(|| SerdeError::new(message));
+        }
+        self.with_frame(bytes, None, |written, frame, origin| {
+            self.decode(written, &frame, origin)
+        })
     }
 
     fn serialize_at(&self, value: &F::Value, context: &SerdeContext<'_>, out: &mut Vec<u8>) -> Result<(), SerdeError> {
-        let target = self.target(context)?;
+        let target = self.target(value, context)?;
         // Remove any schema ID header inherited from the input record. Readers would prefer it to the payload's prefix.
         context.headers.remove(header(context.is_key));
         if target.in_header {
@@ -485,20 +560,15 @@ impl<F: Format> Serde<F::Value> for SchemaSerde<F> {
         context: &SerdeContext<'_>,
         value: &mut Option<F::Value>,
     ) -> Result<(), SerdeError> {
-        let header_value = if context.headers.is_empty() {
-            None
-        } else {
-            context
-                .headers
-                .last(header(context.is_key))
-                .and_then(|header| header.value)
+        *value = match self.ignores_other_types {
+            true => self.read_own_type(bytes, Some(context))?,
+            false => Some(self.with_frame(bytes, Some(context), |written, frame, origin| {
+                if origin == Origin::SourceValue {
+                    self.check_type(written, context)?;
+                }
+                self.decode(written, &frame, origin)
+            })?),
         };
-        let (id, rest) = SchemaId::split(header_value.as_deref().unwrap_or(bytes))?;
-        let (choice, payload) = match &header_value {
-            Some(_) => (self.format.split_header(rest)?, bytes),
-            None => self.format.split_choice(rest)?,
-        };
-        *value = Some(self.read_with(id, Some(context), choice, payload)?);
         Ok(())
     }
 
