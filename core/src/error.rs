@@ -9,6 +9,7 @@ use crate::{
         ClusterError, ErrorClass,
         internal::codes::{NO_STREAMS_GROUPS_ADVICE, TRANSACTIONAL_ID_AUTHORIZATION_FAILED, UNSUPPORTED_VERSION},
     },
+    dsl::serde::SerdeError,
     state::StateError,
 };
 
@@ -204,6 +205,7 @@ impl Error {
     pub fn advice(&self) -> &'static str {
         self.advice
             .or_else(|| self.state_advice())
+            .or_else(|| self.serde_advice())
             .unwrap_or(self.kind.advice())
     }
 
@@ -211,12 +213,23 @@ impl Error {
     fn state_advice(&self) -> Option<&'static str> {
         match self.state_error().filter(|_| self.kind == ErrorKind::State)? {
             StateError::Incompatible { .. } => Some("give the changed store a new name, or reset the application"),
+            StateError::NotPrivate { .. } => Some("set state_dir to a directory that belongs to this user"),
             StateError::Identity { .. } => Some("delete the file that the message names, then restart"),
             StateError::ReadOnlyStore { .. } => Some("write to the store's source topic instead"),
             StateError::MalformedRow { .. } => Some("check that the store's type matches the data in its changelog"),
             StateError::Changelog(_) => Some("check the changelog topic, its limits and the ACLs"),
             _ => None,
         }
+    }
+
+    /// Returns advice for a serde that failed through no fault of the record, as in an outage of the schema registry.
+    fn serde_advice(&self) -> Option<&'static str> {
+        let causes = std::iter::successors(std::error::Error::source(self), |&cause| cause.source());
+        let mut serde_errors = causes.filter_map(|cause| cause.downcast_ref());
+        serde_errors.any(SerdeError::is_unavailable).then_some(
+            "remove the cause that the message names, then restart; no handler can skip the record, because it is not \
+             at fault",
+        )
     }
 
     /// Returns the message without its context.

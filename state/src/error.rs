@@ -19,6 +19,14 @@ pub enum StateError {
         /// The I/O error.
         source: std::io::Error,
     },
+    /// Another user could read or replace the state.
+    #[error("{} is not private: {reason}; give it to this user with `chown`, or choose another state directory", path.display())]
+    NotPrivate {
+        /// The directory.
+        path: PathBuf,
+        /// Why it is not private.
+        reason: String,
+    },
     /// Files are corrupt or missing. The task must be wiped and restored from its changelogs.
     #[error("{} is corrupt ({message}); wipe the task, it is restored from its changelogs", path.display())]
     Damaged {

@@ -83,6 +83,8 @@ impl Directory {
             source,
         };
         create_private_dir(&path).map_err(denied)?;
+        #[cfg(unix)]
+        super::privacy::make_private(state_dir, &path, rustix::process::geteuid().as_raw())?;
         let lock = open_private(&path.join(LOCK_FILE)).map_err(denied)?;
         match lock.try_lock() {
             Ok(()) => Ok(Self { path, lock }),
@@ -254,6 +256,18 @@ mod tests {
             Directory::open(root.path(), "app").unwrap().process_id().unwrap(),
             identity
         );
+    }
+
+    #[cfg(unix)]
+    #[test]
+    fn an_existing_directory_becomes_private() {
+        use std::os::unix::fs::PermissionsExt;
+        let root = tempfile::tempdir().unwrap();
+        let path = root.path().join("app");
+        fs::create_dir_all(path.join("0_1")).unwrap();
+        fs::set_permissions(&path, fs::Permissions::from_mode(0o755)).unwrap();
+        assert_eq!(Directory::open(root.path(), "app").unwrap().tasks().unwrap(), ["0_1"]);
+        assert_eq!(path.metadata().unwrap().permissions().mode() & 0o777, 0o700);
     }
 
     fn copy(from: &Path, to: &Path) {

@@ -52,7 +52,8 @@ impl StateEngine {
     /// and write buffers of all tasks together.
     ///
     /// # Errors
-    /// [`StateError::Locked`], [`StateError::ReadOnly`], [`StateError::InvalidName`] or [`StateError::Io`].
+    /// [`StateError::Locked`], [`StateError::ReadOnly`], [`StateError::NotPrivate`], [`StateError::InvalidName`] or
+    /// [`StateError::Io`].
     #[cfg(feature = "rocksdb")]
     pub fn rocksdb(state_dir: &Path, application_id: &str, memory_bytes: usize) -> Result<Self> {
         let directory = Directory::open(state_dir, application_id)?;

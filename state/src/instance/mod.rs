@@ -2,3 +2,5 @@
 pub(crate) mod directory;
 pub(crate) mod engine;
 pub(crate) mod identity;
+#[cfg(unix)]
+mod privacy;
