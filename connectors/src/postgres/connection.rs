@@ -14,12 +14,15 @@ use tokio_postgres::types::{ToSql, Type};
 use tokio_postgres::{Client, Config, Error, NoTls, Row, Socket};
 use tokio_postgres_rustls::MakeRustlsConnect;
 
-use super::{cancel::cancel, url};
+use super::cancel::cancel;
+use super::url::{self, Encryption};
 use crate::endpoint::{Endpoint, Server};
-use crate::tls::is_tls_failure;
+use crate::tls::{TlsFiles, is_tls_failure};
 
 /// How long a dropped connection tries to cancel its statement, before it closes its socket.
 const CANCEL_TIMEOUT: Duration = Duration::from_secs(10);
+/// How the client library reports a server that declines TLS.
+const NO_TLS: &str = "server does not support TLS";
 /// PgBouncer reports all its errors as 08P01. These texts tell a wrong setting from an outage.
 const POOLER_REJECTIONS: [&str; 7] = [
     "authentication failed",
@@ -56,21 +59,43 @@ impl Connection {
     async fn open_host(server: &Server, is_only_host: bool) -> Result<Self, ConnectError> {
         let endpoint = server.endpoint()?;
         let invalid = |reason| ConnectError::fatal(format!("{endpoint}: {reason}"));
-        let mut config = url::config(endpoint, is_only_host).map_err(invalid)?;
-        let (tls, limit) = (
-            url::tls(endpoint).map_err(invalid)?,
+        let config = url::config(endpoint, is_only_host).map_err(invalid)?;
+        let (encryption, limit) = (
+            url::encryption(endpoint).map_err(invalid)?,
             url::connect_timeout(endpoint).map_err(invalid)?,
         );
         let attempt = async {
-            match tls {
-                Some(files) => {
-                    let tls = MakeRustlsConnect::new(ClientConfig::clone(&*files.client_config()?));
-                    Self::log_in(endpoint, config.ssl_mode(SslMode::Require), tls.clone(), Some(tls)).await
-                }
-                None => Self::log_in(endpoint, config.ssl_mode(SslMode::Disable), NoTls, None).await,
+            match encryption {
+                Encryption::Disabled => Self::log_in_plain(endpoint, config).await,
+                Encryption::Preferred => Self::log_in_either_way(endpoint, config).await,
+                Encryption::Required(files) => Self::log_in_with_tls(endpoint, config, &files).await,
             }
         };
         server.connect_within(limit, attempt).await
+    }
+
+    async fn log_in_plain(endpoint: &Endpoint, mut config: Config) -> Result<Self, ConnectError> {
+        Self::log_in(endpoint, config.ssl_mode(SslMode::Disable), NoTls, None).await
+    }
+
+    async fn log_in_with_tls(endpoint: &Endpoint, mut config: Config, files: &TlsFiles) -> Result<Self, ConnectError> {
+        let tls = MakeRustlsConnect::new(ClientConfig::clone(&*files.client_config()?));
+        Self::log_in(endpoint, config.ssl_mode(SslMode::Require), tls.clone(), Some(tls)).await
+    }
+
+    /// Tries plain text after any lasting failure, as libpq does. A local server often has a self-signed certificate.
+    async fn log_in_either_way(endpoint: &Endpoint, config: Config) -> Result<Self, ConnectError> {
+        let with_tls = match Self::log_in_with_tls(endpoint, config.clone(), &TlsFiles::default()).await {
+            Err(error) if error.kind() == ConnectErrorKind::Fatal => error.to_string(),
+            result => return result,
+        };
+        Self::log_in_plain(endpoint, config).await.map_err(|error| {
+            let is_explained = with_tls.contains(NO_TLS) || with_tls == error.to_string();
+            match error.kind() == ConnectErrorKind::Fatal && !is_explained {
+                true => ConnectError::fatal(format!("{with_tls}. Without TLS: {error}")),
+                false => error,
+            }
+        })
     }
 
     async fn log_in<T>(
@@ -141,10 +166,16 @@ fn classify(endpoint: &Endpoint, error: &Error) -> ConnectError {
     let Some(response) = error.as_db_error() else {
         let cause = error.source().map(|cause| format!(": {cause}")).unwrap_or_default();
         let is_io = error.is_closed() || error.source().is_some_and(|cause| cause.is::<io::Error>());
-        return match is_io && !is_tls_failure(error) {
-            true => ConnectError::unavailable(format!("{endpoint}: {error}{cause}")),
-            false => ConnectError::fatal(format!("{endpoint}: {error}{cause}")),
+        let remedy = if is_tls_failure(error) {
+            "; check the host name and the URL's parameter `ca_file`, or accept plain text with `sslmode=disable`"
+        } else if cause.contains(NO_TLS) {
+            "; enable TLS on the server, or accept plain text with `sslmode=disable` in the URL"
+        } else if is_io {
+            return ConnectError::unavailable(format!("{endpoint}: {error}{cause}"));
+        } else {
+            ""
         };
+        return ConnectError::fatal(format!("{endpoint}: {error}{cause}{remedy}"));
     };
     let code = response.code().code();
     let message = || format!("{endpoint}: {} (SQLSTATE {code})", response.message());

@@ -19,8 +19,8 @@ use crate::endpoint::Server;
 /// fields set the columns of the same names. A column without a field keeps its value, or gets its default in a new row.
 ///
 /// The URL is `postgres://user:password@host:5432/database`. Without credentials in it, they are read from `PGUSER` and
-/// `PGPASSWORD`. `sslmode=require` or a certificate file turns TLS on, which always verifies the server. Of several hosts,
-/// separated by commas, the sink uses the first that accepts writes.
+/// `PGPASSWORD`. The connection uses TLS, which always verifies the server, unless the URL has `sslmode=disable`. Of several
+/// hosts, separated by commas, the sink uses the first that accepts writes.
 ///
 /// Each record is applied once: a transaction writes a batch together with its offset, in the table `millstream_offsets`
 /// of the same schema. The sink creates that table if it is missing.
@@ -58,8 +58,9 @@ use crate::endpoint::Server;
 /// `connect_timeout` limits the wait for each, to 15 seconds by default. `target_session_attrs` can be `read-write`,
 /// `primary` or `any`.
 ///
-/// The URL also takes `application_name`, `options` and `channel_binding`. Without `sslmode` or a certificate file, the
-/// connection is not encrypted. `require` and `verify-ca` act as `verify-full`, and `prefer` and `allow` are rejected.
+/// The URL also takes `application_name`, `options` and `channel_binding`. The default `sslmode` is `prefer`. It
+/// falls back to plain text only for `localhost` or a loopback address, and only if the URL names no certificate file.
+/// `require` and `verify-ca` act as `verify-full`, and `allow` is rejected.
 #[derive(Clone, Debug)]
 #[must_use]
 pub struct Postgres {

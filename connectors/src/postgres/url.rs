@@ -1,6 +1,6 @@
 //! The hosts and the parameters of a PostgreSQL URL.
 
-use std::time::Duration;
+use std::{net::IpAddr, time::Duration};
 
 use tokio_postgres::Config;
 use tokio_postgres::config::{ChannelBinding, TargetSessionAttrs};
@@ -79,17 +79,32 @@ pub(super) fn config(endpoint: &Endpoint, is_only_host: bool) -> Result<Config, 
     Ok(config)
 }
 
-pub(super) fn tls(endpoint: &Endpoint) -> Result<Option<TlsFiles>, &'static str> {
+pub(super) enum Encryption {
+    Disabled,
+    /// TLS if it works, and otherwise plain text.
+    Preferred,
+    Required(TlsFiles),
+}
+
+pub(super) fn encryption(endpoint: &Endpoint) -> Result<Encryption, &'static str> {
     let mut files = endpoint.tls.clone().unwrap_or_default();
     let has_files = files != TlsFiles::default();
     // As in libpq, `sslrootcert=system` is not a file name. It selects the system's CA certificates.
     files.ca.take_if(|path| path.as_os_str() == "system");
     let variable = std::env::var("PGSSLMODE").ok().filter(|mode| !mode.is_empty());
     match endpoint.parameter("sslmode").or(variable.as_deref()) {
-        None => Ok(has_files.then_some(files)),
-        Some("require" | "verify-ca" | "verify-full") => Ok(Some(files)),
+        // On a network, whoever can make TLS fail would get the password from the second attempt.
+        None | Some("prefer") if !has_files && is_loopback(&endpoint.host) => Ok(Encryption::Preferred),
+        None | Some("prefer" | "require" | "verify-ca" | "verify-full") => Ok(Encryption::Required(files)),
         Some("disable") if has_files => Err("the URL names certificate files, but `sslmode` is disable"),
-        Some("disable") => Ok(None),
-        Some(_) => Err("`sslmode` or PGSSLMODE must be disable, require, verify-ca or verify-full"),
+        Some("disable") => Ok(Encryption::Disabled),
+        Some(_) => Err("`sslmode` or PGSSLMODE must be disable, prefer, require, verify-ca or verify-full"),
     }
+}
+
+fn is_loopback(host: &str) -> bool {
+    host.eq_ignore_ascii_case("localhost")
+        || host
+            .parse()
+            .is_ok_and(|address: IpAddr| address.to_canonical().is_loopback())
 }

@@ -38,7 +38,7 @@ async fn wrong_settings_fail_at_start_up() {
         Fatal,
         "\"postgres2\" does not exist",
     );
-    assert_fails(check(&format!("{url}?sslmode=prefer"), "t").await, Fatal, "`sslmode`");
+    assert_fails(check(&format!("{url}?sslmode=allow"), "t").await, Fatal, "`sslmode`");
     assert_fails(check(&url, "missing").await, Fatal, "the table missing does not exist");
     assert_fails(check(&url, "no_key").await, Fatal, "needs a primary key");
     server.sql("REVOKE CREATE ON SCHEMA public FROM PUBLIC").unwrap();
