@@ -3,11 +3,14 @@ use std::{io::BufRead, path::Path};
 
 use serde::de::DeserializeOwned;
 
-pub use crate::format::extension;
 use crate::{
     FileInput, Quoting, TimeUnit,
     format::Format,
     read::{key::SUSPECT_FORMS, text::Text},
+};
+pub use crate::{
+    format::extension,
+    read::untyped::{ColumnTypes, UntypedRow},
 };
 
 /// Opens a text file as UTF-8, whatever its encoding and compression.

@@ -39,5 +39,7 @@ pub use write::FileOutput;
 const MAX_ROW_BYTES: usize = 8 << 20;
 /// The maximum number of columns of a file, or of fields of a struct in it.
 const MAX_COLUMNS: usize = 10_000;
+/// The spellings of null in CSV, besides an empty field. In quotes, they are text.
+const NULL_WORDS: [&str; 3] = ["NULL", "null", "\\N"];
 /// The column name for a value that is not a struct or a map, such as a plain `i64`.
 const VALUE_COLUMN: &str = "value";

@@ -86,6 +86,7 @@ pub struct Replay {
     partitions: Partitions,
     sources: Vec<Result<Source>>,
     sinks: Vec<(Arc<str>, OpenSink)>,
+    output_files: Vec<PathBuf>,
     handlers: Handlers,
     threads: usize,
     round_rows: usize,
@@ -112,6 +113,7 @@ impl Replay {
             },
             sources: Vec::new(),
             sinks: Vec::new(),
+            output_files: Vec::new(),
             handlers: Handlers::default(),
             threads: thread::available_parallelism().map_or(1, usize::from) + SPARE_THREADS,
             round_rows: usize::MAX,
@@ -142,6 +144,7 @@ impl Replay {
     /// The types follow the rules of [`input`](Self::input). Records for a topic without an output are only counted.
     pub fn output(mut self, topic: &str, output: impl Output) -> Self {
         let name: Arc<str> = topic.into();
+        self.output_files.extend(output.file().map(PathBuf::from));
         let open: OpenSink = Box::new(move |topology, dead_letters| sink::open(topology, dead_letters, name, output));
         self.sinks.push((topic.into(), open));
         self
@@ -277,7 +280,8 @@ impl Replay {
     /// impossible for a pipe, and for a result that time triggers, such as a closed window.
     ///
     /// # Errors
-    /// `Configuration` for an unknown topic, wrong types or a source without input. `Processing` for a row out of order.
+    /// `Configuration` for an unknown topic, wrong types, a source without input, or an output file that belongs to an
+    /// input. `Processing` for a row out of order.
     /// Any error of an input, an output or the topology. Outputs are committed only after all have been flushed.
     pub fn run(mut self) -> Result<Report> {
         let start = Instant::now();
@@ -321,6 +325,19 @@ impl Replay {
         if self.memory_bytes < MIN_MEMORY_BYTES {
             let message = format!("a memory budget of {} bytes is too small", self.memory_bytes);
             return Err(invalid(message, "choose at least 1 MiB"));
+        }
+        for file in &self.output_files {
+            if let Some(source) = self.sources.iter().flatten().find(|source| source.reads(file)) {
+                let message = format!(
+                    "the output {} belongs to the input of `{}`",
+                    file.display(),
+                    source.topic
+                );
+                return Err(invalid(
+                    message,
+                    "write to a file outside the input's directory or pattern",
+                ));
+            }
         }
         Ok(())
     }

@@ -1,4 +1,6 @@
 //! The traits through which a replay or a warm start reads and writes rows, for example in files.
+use std::path::Path;
+
 use crate::{
     dsl::prelude::{Headers, Topology},
     error::{Error, Result},
@@ -91,6 +93,11 @@ pub trait Input: Send + 'static {
     fn rewind(&mut self) -> bool {
         false
     }
+
+    /// Returns whether the input reads this file, or would read it if it existed. A replay refuses such an output.
+    fn reads(&self, _file: &Path) -> bool {
+        false
+    }
 }
 
 /// A destination of rows. If it is dropped before [`commit`](Self::commit), its partial result must not look complete.
@@ -99,6 +106,11 @@ pub trait Output: Send + 'static {
     type Key: 'static;
     /// The type of the values.
     type Value: 'static;
+
+    /// Returns the file that the output replaces, if any.
+    fn file(&self) -> Option<&Path> {
+        None
+    }
 
     /// Called once before the replay reads any input, so that an unusable destination fails early.
     ///

@@ -2,6 +2,7 @@
 //! is its position in the order of all input, which sorts by event time first.
 use std::{
     ops::RangeInclusive,
+    path::Path,
     rc::Rc,
     sync::{
         Arc, OnceLock,
@@ -174,6 +175,10 @@ impl Source {
                 Ok(false) | Err(InputError::Fatal(_)) => return None,
             }
         }
+    }
+
+    pub(super) fn reads(&self, file: &Path) -> bool {
+        self.input.reads(file)
     }
 
     fn publish_progress(&self, read: u64, progress: &SourceProgress) -> Result<()> {
@@ -396,6 +401,7 @@ trait RawInput: Send {
     fn progress(&self) -> Option<f64>;
     fn order(&self) -> RowOrder;
     fn rewind(&mut self) -> bool;
+    fn reads(&self, file: &Path) -> bool;
 }
 
 struct TypedInput<I: Input> {
@@ -455,5 +461,9 @@ impl<I: Input> RawInput for TypedInput<I> {
 
     fn rewind(&mut self) -> bool {
         self.input.rewind()
+    }
+
+    fn reads(&self, file: &Path) -> bool {
+        self.input.reads(file)
     }
 }

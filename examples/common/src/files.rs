@@ -1,6 +1,8 @@
 //! Recognizes the columns of a user's file, and keeps an output from replacing it.
 use std::path::Path;
 
+use millstream::replay::Input;
+
 /// The usual names of a time column, in order of preference.
 pub const TIME: &[&str] = &[
     "timestamp",
@@ -34,18 +36,13 @@ pub fn find_column(names: &[String], candidates: &[&str]) -> Option<String> {
     candidates.iter().find_map(find).cloned()
 }
 
-/// Fails if `output` may be read as `input`. A pattern is assumed to match every existing file below its fixed part.
-pub fn check_output(input: &Path, output: &Path) -> Result<(), String> {
-    let is_fixed = |part: &&Path| part.exists() || !part.to_string_lossy().contains(['*', '?', '[']);
-    let root = input
-        .ancestors()
-        .find(is_fixed)
-        .and_then(|part| Path::new(".").join(part).canonicalize().ok());
-    match root.zip(output.canonicalize().ok()) {
-        Some((root, path)) if path.starts_with(&root) => Err(format!(
-            "{} may be part of the input; give `--output` another file, or another directory",
+/// Fails if `input` reads `output`. A replay checks this too, but only for an input and an output that it gets directly.
+pub fn check_output(input: &impl Input, output: &Path) -> Result<(), String> {
+    match input.reads(output) {
+        true => Err(format!(
+            "{} belongs to the input; give `--output` another file, or another directory",
             output.display()
         )),
-        _ => Ok(()),
+        false => Ok(()),
     }
 }

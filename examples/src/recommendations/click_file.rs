@@ -5,7 +5,7 @@ use std::{
 };
 
 use millstream::replay::{Input, InputError, MemoryInput};
-use millstream_examples_common::files::{TIME, find_column, matches_candidate};
+use millstream_examples_common::files::{TIME, check_output, find_column, matches_candidate};
 use millstream_files::flags::FileFlags;
 use serde::Deserialize;
 
@@ -69,7 +69,15 @@ pub(super) struct ClickFile {
 
 impl ClickFile {
     pub(super) fn read(path: &Path, arguments: &FileArguments) -> Result<Self, BoxError> {
-        let mut input = arguments.flags.open::<Fields>(path).sort();
+        let mut input = arguments
+            .flags
+            .open::<Fields>(path)
+            .optional_column("chosen_part")
+            .sort();
+        arguments
+            .output
+            .iter()
+            .try_for_each(|output| check_output(&input, output))?;
         let names = input.columns()?;
         let [visits, items] = [VISIT, ITEM].map(|usual| Vec::from_iter(usual.split(' ')));
         let choose = |given: &Option<String>, usual: &[&str], flag: &str| {

@@ -6,7 +6,6 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use clap::Parser;
 use millstream::cluster::StartOffset;
 use millstream::prelude::*;
-use millstream_examples_common::files::check_output;
 
 use super::click_file::{ClickFile, FileArguments};
 use super::generator::{CLICK_INTERVAL_MS, Generator};
@@ -95,7 +94,6 @@ async fn run_on_file(path: &Path, arguments: &Arguments) -> Result<(), BoxError>
     let Arguments {
         common, options, input, ..
     } = arguments;
-    input.output.iter().try_for_each(|output| check_output(path, output))?;
     let file = ClickFile::read(path, input)?;
     back_test::run(&file, input, *options, common.threads)?;
     #[cfg(feature = "http")]

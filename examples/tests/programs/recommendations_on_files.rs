@@ -54,7 +54,7 @@ fn the_back_test_scores_and_writes_every_list() -> Result<(), BoxError> {
         assert_eq!(rows[6]["time"], "2023-11-14T22:13:28.000Z");
     }
     for (flags, advice) in [
-        (&["--output", "clicks.csv"][..], "may be part of the input"),
+        (&["--output", "clicks.csv"][..], "belongs to the input"),
         (
             &["--part", "SessionId", "--train-only"],
             "no visit is in the part `train`",

@@ -241,6 +241,10 @@ pub(super) fn find_named(names: &[String], name: &str, may_be_omitted: bool) -> 
     Ok(None)
 }
 
+pub(super) fn has_field(names: &[String], field: &str, all_fields: &[&str]) -> bool {
+    !matches!(find(names, field, all_fields), Ok(None))
+}
+
 /// Finds the column for the field `wanted`. An exact match is preferred, then a `same_name` match, then a nested group.
 /// A column whose exact name is in `all_fields` belongs to that field, so it is never a `same_name` match.
 fn find(names: &[String], wanted: &str, all_fields: &[&str]) -> Result<Option<Binding>, Problem> {

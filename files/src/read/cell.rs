@@ -5,7 +5,7 @@ use super::{
     notation::Notation,
     number::{self, DecimalMark},
 };
-use crate::{Timestamp, problem::Problem, time::TimeParser};
+use crate::{NULL_WORDS, Timestamp, problem::Problem, time::TimeParser};
 
 /// An `f64` represents every integer up to this magnitude exactly.
 pub(super) const MAX_EXACT_INTEGER: f64 = (1_u64 << 53) as f64;
@@ -29,6 +29,8 @@ pub(super) enum Cell<'a> {
     Text(Cow<'a, str>),
     /// A CSV field, whose type is unknown. The `Notation` of its column is used if it is read as a number.
     Untyped(&'a str, Notation),
+    /// A CSV field such as `"NULL"`. It is text, or null where text is impossible, because some tools quote every field.
+    QuotedNull(&'a str),
     /// A value of a Parquet text column. The `Notation` of its column is used if it is read as a number.
     TextWithMark(&'a str, Notation),
     Bytes(&'a [u8]),
@@ -40,26 +42,34 @@ pub(super) enum Cell<'a> {
 
 impl<'a> Cell<'a> {
     pub(super) fn is_null(&self) -> bool {
-        matches!(self, Self::Null | Self::Untyped("" | "NULL" | "null" | "\\N", _))
+        match self {
+            Self::Untyped(text, _) => text.is_empty() || NULL_WORDS.contains(text),
+            _ => matches!(self, Self::Null),
+        }
     }
 
     /// `NA` is null only where it cannot be a value. As text, it may mean Namibia.
-    fn is_na(&self) -> bool {
-        matches!(self, Self::Untyped("NA" | "N/A" | "n/a" | "#N/A" | "<NA>", _))
+    pub(super) fn is_na(&self) -> bool {
+        self.is_quoted_null() || matches!(self, Self::Untyped("NA" | "N/A" | "n/a" | "#N/A" | "<NA>", _))
+    }
+
+    pub(super) fn is_quoted_null(&self) -> bool {
+        matches!(self, Self::QuotedNull(_))
     }
 
     pub(super) fn unexpected(&self, expected: &str) -> Problem {
-        match self.is_null() {
+        let problem = match self.is_null() || self.is_quoted_null() {
             true => Problem::row(format!("expected {expected}, but the value is empty")),
-            false => Problem::row(format!("expected {expected}")).caused_by_na(self.is_na()),
-        }
+            false => Problem::row(format!("expected {expected}")),
+        };
+        problem.caused_by_na(self.is_na())
     }
 
     /// Returns the text of a cell that is stored as text.
     pub(super) fn as_str(&self) -> Option<&str> {
         match self {
             Self::Number(text) | Self::Text(text) => Some(text),
-            Self::Untyped(text, _) | Self::TextWithMark(text, _) => Some(text),
+            Self::Untyped(text, _) | Self::TextWithMark(text, _) | Self::QuotedNull(text) => Some(text),
             Self::Bytes(bytes) => str::from_utf8(bytes).ok(),
             _ => None,
         }
@@ -166,7 +176,7 @@ impl<'a> Cell<'a> {
     pub(super) fn to_date_text(&self) -> Result<String, Problem> {
         let text = self
             .to_text()
-            .filter(|_| !self.is_null())
+            .filter(|_| !self.is_null() && !self.is_quoted_null())
             .ok_or_else(|| self.unexpected("a date"))?;
         // Tools without a type for dates store them as midnight.
         Ok(text

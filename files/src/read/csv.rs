@@ -22,7 +22,10 @@ use super::{
     source::Source,
     text::{Text, not_unicode},
 };
-use crate::problem::{EXPORT_AGAIN, Problem};
+use crate::{
+    NULL_WORDS,
+    problem::{EXPORT_AGAIN, Problem},
+};
 
 pub(super) struct CsvSource {
     records: Records<Box<dyn BufRead + Send>>,
@@ -168,6 +171,9 @@ impl Source for CsvSource {
             && (text.contains('\\') || matches!(text, "" | "NULL" | "null"))
         {
             return Ok(Cell::Text(unescape_postgres(text)?.into()));
+        }
+        if NULL_WORDS.contains(&text) && self.records.quotes.is_quoted(index) {
+            return Ok(Cell::QuotedNull(text));
         }
         Ok(Cell::Untyped(
             text,

@@ -69,7 +69,7 @@ impl<'de> Deserializer<'de> for CellDeserializer<'_> {
             Cell::Float(value) => visitor.visit_f64(value),
             Cell::Time(ms) | Cell::TimeOfDay(ms) => visitor.visit_i64(ms),
             Cell::Number(text) | Cell::Text(text) => visitor.visit_str(&text),
-            Cell::Untyped(text, _) | Cell::TextWithMark(text, _) => visitor.visit_str(text),
+            Cell::Untyped(text, _) | Cell::TextWithMark(text, _) | Cell::QuotedNull(text) => visitor.visit_str(text),
             uuid @ Cell::Uuid(_) => CellDeserializer(uuid, times).deserialize_str(visitor),
             // Older Parquet writers store strings as plain binary columns, so treat valid UTF-8 as a string.
             Cell::Bytes(bytes) => match str::from_utf8(bytes) {
@@ -124,6 +124,8 @@ impl<'de> Deserializer<'de> for CellDeserializer<'_> {
     fn deserialize_newtype_struct<V: Visitor<'de>>(self, name: &'static str, visitor: V) -> Result<V::Value, Problem> {
         match name {
             TIMESTAMP_NEWTYPE => visitor.visit_i64(self.0.to_time(self.1)?),
+            #[cfg(feature = "_flags")]
+            super::untyped::FIELD_NEWTYPE => visitor.visit_newtype_struct(super::untyped::describe(self)?),
             _ => visitor.visit_newtype_struct(self),
         }
     }
@@ -219,7 +221,18 @@ impl<'de, 'a, I: Iterator<Item = (Cell<'a>, Result<Cell<'a>, Problem>)>> de::Map
 
     fn next_value_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<S::Value, Problem> {
         let (name, cell) = self.current.take().ok_or_else(|| Problem::row("expected a field"))?;
-        let value = cell.and_then(|cell| seed.deserialize(CellDeserializer(cell, self.times)));
+        let value = cell.and_then(|cell| {
+            // An enum or a date reads text, but may reject this one.
+            let is_quoted_null = cell.is_quoted_null();
+            let value = seed.deserialize(CellDeserializer(cell, self.times));
+            value.map_err(|problem| {
+                if is_quoted_null {
+                    problem.caused_by_na(true)
+                } else {
+                    problem
+                }
+            })
+        });
         let is_loggable = |name: &&str| self.loggable_names.is_none_or(|names| names.contains(name));
         value.map_err(|problem| match name.as_str().filter(is_loggable) {
             Some(name) => problem.in_column(name),

@@ -93,11 +93,11 @@ impl Dialect {
                 }
             }
         }
-        let Some((_, separator, rows, index)) = best else {
+        let Some(((matching_names, ..), separator, rows, index)) = best else {
             return Err(first_problem.unwrap_or_else(|| no_header_error(sample)));
         };
         let (header, below) = (&rows[index], &rows[index + 1..]);
-        check_titles(&rows[..index], header, below)?;
+        check_titles(&rows[..index], header, below, matching_names > 0)?;
         // An empty file written by this crate has only the column `value`, so that name is always accepted as known.
         let is_known = |name: &str| {
             expected
@@ -266,7 +266,14 @@ fn numeric_columns(row: &SampleRow) -> Vec<usize> {
 
 /// Fails if a row above the header has numbers and times in the same columns as the data, or follows an earlier header with
 /// some of the same names. Such a row is probably data, and would otherwise be skipped as a title.
-fn check_titles(above: &[SampleRow], header: &SampleRow, below: &[SampleRow]) -> Result<(), Problem> {
+///
+/// Unless an expected name confirms the header, any row of several fields above it may be the real header.
+fn check_titles(
+    above: &[SampleRow],
+    header: &SampleRow,
+    below: &[SampleRow],
+    is_confirmed: bool,
+) -> Result<(), Problem> {
     let data_values: Vec<_> = below.iter().map(numeric_columns).collect();
     let is_data = |row: &&SampleRow| {
         let (values, width) = (numeric_columns(row), header.fields.len());
@@ -279,16 +286,19 @@ fn check_titles(above: &[SampleRow], header: &SampleRow, below: &[SampleRow]) ->
     let is_known = |name: &String| header.fields.iter().any(|field| same_name(field, name));
     let is_earlier_header = |row: &SampleRow| row.fields.len() > 1 && row.fields.iter().all(is_known);
     let after_earlier_header = above.iter().skip_while(|row| !is_earlier_header(row)).nth(1);
-    match after_earlier_header.or(above.iter().find(is_data)) {
-        Some(row) => Err(Problem::setting(
-            format!(
-                "line {} looks like data, but is above the header in line {}",
-                row.line, header.line
-            ),
-            "move the header to the top, or give its line (`header_line`) to skip the lines above it",
-        )),
-        None => Ok(()),
-    }
+    let may_be_header = above.iter().find(|row| !is_confirmed && row.fields.len() > 1);
+    let (row, doubt) = match (after_earlier_header.or(above.iter().find(is_data)), may_be_header) {
+        (Some(row), _) => (row, "looks like data"),
+        (None, Some(row)) => (row, "may be the real header"),
+        (None, None) => return Ok(()),
+    };
+    Err(Problem::setting(
+        format!(
+            "line {} {doubt}, but is above the header in line {}",
+            row.line, header.line
+        ),
+        "move the header to the top, or give its line (`header_line`) to skip the lines above it",
+    ))
 }
 
 /// Returns whether a row looks like a title. Spreadsheets pad a title with empty fields to the width of the table.

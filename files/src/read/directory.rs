@@ -47,6 +47,13 @@ pub(super) fn select_data_files(
     Ok(selected.iter().map(|name| directory.join(name)).collect())
 }
 
+/// Returns whether a file with this relative name would be read, or would make the directory unclear.
+pub(super) fn may_be_data(directory: &Path, name: &Path, format: Option<Format>) -> bool {
+    let is_ignored = name.iter().any(|part| part.as_encoded_bytes().starts_with(b"."))
+        || name.parent().is_some_and(|parent| parent.iter().any(is_auxiliary));
+    !is_ignored && is_data(directory, name, format).unwrap_or(true)
+}
+
 /// Follows Spark, which ignores `_SUCCESS` and `_temporary`, but not a partition such as `_day=1`.
 fn is_auxiliary(name: &OsStr) -> bool {
     name.as_encoded_bytes().starts_with(b"_") && !name.as_encoded_bytes().contains(&b'=')

@@ -1,4 +1,4 @@
-//! Reads the rows of a JSON Lines file.
+//! Reads the rows of a JSON Lines file, or of a JSON array.
 use std::{
     borrow::Cow,
     fmt,
@@ -13,6 +13,7 @@ use serde_json::value::RawValue;
 
 use super::{
     cell::Cell,
+    json_array::Array,
     shape::Shape,
     source::Source,
     text::{Text, not_unicode, too_long, too_wide},
@@ -24,15 +25,15 @@ use crate::{
 
 const MAX_DEPTH: usize = 32;
 const ONE_PER_LINE: &str = "write one JSON value per line, as `jq -c '.[]'` does for an array";
+pub(super) const NOT_FINITE: &str = "JSON has no NaN or Infinity, although Python writes them; replace them with null";
 
 pub(super) struct JsonSource {
     text: Text,
     line: String,
     line_number: u64,
     has_rows: bool,
-    /// Whether the row type can be a list. If it cannot, and the first line starts with `[{`, then the file is one JSON
-    /// array instead of JSON Lines, and it is rejected.
-    reads_lists: bool,
+    /// Present if the file is one array. `line` then has the current element.
+    array: Option<Array>,
     names: Vec<String>,
     has_new_names: bool,
     /// The byte range in `line` of each field's value, in the order of `names`.
@@ -41,12 +42,18 @@ pub(super) struct JsonSource {
 
 impl JsonSource {
     pub(super) fn open(path: &Path, shape: Shape) -> Result<Self, Problem> {
+        let mut text = Text::open(path)?;
+        // If the row type can be a list, a line with an array is one row.
+        let array = match shape {
+            Shape::Single | Shape::RawJson => None,
+            Shape::Struct(_) | Shape::Map => Array::detect(&mut text)?,
+        };
         Ok(Self {
-            text: Text::open(path)?,
+            text,
             line: String::new(),
             line_number: 0,
             has_rows: false,
-            reads_lists: matches!(shape, Shape::Single | Shape::RawJson),
+            array,
             names: Vec::new(),
             has_new_names: false,
             values: Vec::new(),
@@ -54,6 +61,10 @@ impl JsonSource {
     }
 
     fn read_line(&mut self) -> Result<bool, Problem> {
+        if let Some(array) = &mut self.array {
+            self.line = array.next(&mut self.text.reader)?.unwrap_or_default();
+            return Ok(!self.line.is_empty());
+        }
         let mut bytes = std::mem::take(&mut self.line).into_bytes();
         bytes.clear();
         self.line_number += 1;
@@ -70,10 +81,6 @@ impl JsonSource {
 
     fn parse_fields(&mut self) -> Result<(), Problem> {
         let line = &self.line;
-        let items = line.trim_start().strip_prefix('[');
-        if !self.has_rows && !self.reads_lists && items.is_some_and(|items| items.trim_start().starts_with('{')) {
-            return Err(not_json_lines());
-        }
         let fields = match line.trim_start().starts_with('{') {
             true => serde_json::from_str(line).map(|Object(fields)| fields),
             false => serde_json::from_str::<&RawValue>(line).map(|raw| vec![(Name(VALUE_COLUMN.into()), raw)]),
@@ -81,6 +88,11 @@ impl JsonSource {
         let fields = fields.map_err(|error| match error.is_eof() {
             true if !line.ends_with('\n') => Problem::file("the file is truncated", EXPORT_AGAIN),
             true if !self.has_rows && matches!(line.trim(), "[" | "{" | "[{") => not_json_lines(),
+            _ if !self.has_rows && line.trim_end().contains('\r') => Problem::file(
+                "the lines end with carriage returns only",
+                "save the file with line feeds",
+            ),
+            _ if is_at_non_finite(line, &error) => Problem::row(NOT_FINITE),
             _ => invalid_json(error),
         })?;
         if fields.len() > MAX_COLUMNS {
@@ -119,7 +131,9 @@ impl Source for JsonSource {
     }
 
     fn position(&self) -> String {
-        format!("line {}", self.line_number)
+        self.array
+            .as_ref()
+            .map_or_else(|| format!("line {}", self.line_number), Array::position)
     }
 
     fn bytes_read(&self) -> u64 {
@@ -133,6 +147,11 @@ impl Source for JsonSource {
     fn has_new_names(&self) -> bool {
         self.has_new_names
     }
+}
+
+fn is_at_non_finite(line: &str, error: &serde_json::Error) -> bool {
+    let rest = line.get(error.column().saturating_sub(1)..).unwrap_or_default();
+    rest.starts_with("NaN") || rest.starts_with("Infinity")
 }
 
 fn not_json_lines() -> Problem {

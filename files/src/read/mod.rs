@@ -6,6 +6,7 @@ mod deserializer;
 mod dialect;
 mod directory;
 mod json;
+mod json_array;
 pub(crate) mod key;
 mod merge;
 mod nested;
@@ -22,6 +23,9 @@ mod settings;
 mod shape;
 mod source;
 pub(crate) mod text;
+mod unseen;
+#[cfg(feature = "_flags")]
+pub(crate) mod untyped;
 
 use std::{
     any::TypeId,
@@ -41,6 +45,7 @@ use self::{
     settings::Settings,
     shape::Shape,
     source::{Decoder, Key},
+    unseen::UnseenFields,
 };
 use crate::{TimeUnit, Timestamp, format::Format, problem::Problem};
 
@@ -49,7 +54,7 @@ use crate::{TimeUnit, Timestamp, format::Format, problem::Problem};
 /// Each field of `V` is read from the column with the same name, ignoring case, spaces and punctuation. A value without
 /// fields, such as an `i64`, is read from the column `value`.
 /// In the options, a name such as `user.id` reaches into a nested value. A field that a JSON row omits is null, but a
-/// name that no row has is an error.
+/// name or a field that no row has is an error, unless it is an [`optional_column`](Self::optional_column).
 /// Either [`time`](Self::time) or [`time_column`](Self::time_column) is required.
 /// The files are opened, and the options checked, when the first row is read.
 ///
@@ -64,15 +69,17 @@ use crate::{TimeUnit, Timestamp, format::Format, problem::Problem};
 /// # Detected forms
 ///
 /// - Encoding: UTF-8, UTF-16 with a byte-order mark, and gzip.
-/// - Lines: LF, CRLF and CR, line breaks in quotes, empty rows, and titles above the header.
+/// - Lines: LF, CRLF and CR, line breaks in quotes, empty rows, and titles above the header. A title of several fields
+///   is skipped only if the header has the name of a field, or a name in the options.
+/// - JSON: one value per line, or one array of objects if `V` is a struct or a map.
 /// - Spaces: if each delimiter of the header is followed by a space, as in `card, amount`, the spaces after the
 ///   delimiters are skipped in all rows. Any other file keeps them as part of its fields.
 /// - Numbers: `1234.5`, `1234,5`, `1.234,5`, `1,234.5`, `1 234,5` and `1e-5`. The column's first 200 rows decide what
 ///   `1.234` means, also in a text column of Parquet.
 /// - Currency: `$-5`, `-$5` and `5 €` in CSV and Parquet, if that is the only sign in the column's first 200 rows of
 ///   the file. Another sign is a bad row.
-/// - Null: an empty field, `NULL`, `null` and `\N`. For a number, boolean or time outside nested and flattened structs,
-///   also `NA`, `N/A`, `n/a`, `#N/A` and `<NA>`.
+/// - Null: an empty field, and `NULL`, `null` and `\N` without quotes. For a number, boolean or time outside nested and
+///   flattened structs, also these in quotes, and `NA`, `N/A`, `n/a`, `#N/A` and `<NA>`.
 /// - Times: see [`Timestamp`].
 ///
 /// # Errors and limits
@@ -81,7 +88,7 @@ use crate::{TimeUnit, Timestamp, format::Format, problem::Problem};
 /// than 32 levels is a bad row. The following end the input:
 ///
 /// - An ambiguous date, time unit or decimal mark, or a missing column in a file that has rows.
-/// - A missing header, or a row above the header that looks like data.
+/// - A missing header, or a row above the header that looks like data or may be the real header.
 /// - A truncated file. Uncompressed text that is cut between rows, or in the last unquoted field of CSV, looks
 ///   complete.
 /// - A text row over 8 MiB, over 10,000 columns, or over 256 files that overlap without [`sort`](Self::sort).
@@ -95,6 +102,8 @@ pub struct FileInput<V, K = String> {
     /// True until the first row's timestamp has been checked. The `time` function may return a raw number from the
     /// file, which could be in seconds or microseconds instead of milliseconds.
     is_unit_unchecked: bool,
+    /// Whether a row has had a value. Until then, a missing field that the type requires has its own error.
+    has_values: bool,
     files: Option<Merge<V, K>>,
     failure: Option<Error>,
 }
@@ -130,9 +139,11 @@ impl<V: DeserializeOwned, K> FileInput<V, K> {
                 },
                 key: Key::None,
                 time: None,
+                unseen: UnseenFields::default(),
             },
             order: RowOrder::Sorted,
             is_unit_unchecked: false,
+            has_values: false,
             files: None,
             failure: None,
         }
@@ -140,14 +151,25 @@ impl<V: DeserializeOwned, K> FileInput<V, K> {
 
     /// Computes the key of each row. By default, keys are null.
     pub fn key<K2>(self, key: impl Fn(&V) -> K2 + Send + 'static) -> FileInput<V, K2> {
-        let Decoder { mut settings, time, .. } = self.decoder;
+        let Decoder {
+            mut settings,
+            time,
+            unseen,
+            ..
+        } = self.decoder;
         settings.key_column = None;
         let key = Key::Function(Box::new(key));
         FileInput {
             pattern: self.pattern,
-            decoder: Decoder { settings, key, time },
+            decoder: Decoder {
+                settings,
+                key,
+                time,
+                unseen,
+            },
             order: self.order,
             is_unit_unchecked: self.is_unit_unchecked,
+            has_values: false,
             files: None,
             failure: None,
         }
@@ -243,6 +265,15 @@ impl<V: DeserializeOwned, K> FileInput<V, K> {
         self
     }
 
+    /// Allows the input to have no column for this field, which must be an `Option` or have a default.
+    ///
+    /// By default, a field that no row has is an error, because its column may have another name. The error precedes
+    /// the first row, but comes at the end of a pipe. The fields of nested and flattened structs are not checked.
+    pub fn optional_column(mut self, field: impl Into<String>) -> Self {
+        self.decoder.settings.optional_fields.push(field.into());
+        self
+    }
+
     /// Reads a column as text even if it contains only digits. This is needed where the field's type is not known to
     /// the reader, and is therefore guessed: in a `serde_json::Value`, and in a struct with `#[serde(flatten)]`.
     pub fn text_column(mut self, name: impl Into<String>) -> Self {
@@ -323,6 +354,7 @@ impl<V: DeserializeOwned, K> FileInput<V, K> {
             let paths = self.paths().map_err(InputError::Fatal)?;
             self.decoder.settings.are_names_confirmed = presence::confirm_names(&paths, &self.decoder.settings)
                 .map_err(|problem| problem.into_input_error(self.pattern.display()))?;
+            (self.decoder.unseen, self.has_values) = (UnseenFields::of::<V>(&self.decoder.settings), false);
             self.files = Some(Merge::new(paths, self.order == RowOrder::Sorted, &self.decoder)?);
         }
         let row = self
@@ -340,7 +372,22 @@ impl<V: DeserializeOwned, K> FileInput<V, K> {
             );
             return Err(problem.into_input_error(self.current_position()));
         }
+        self.check_fields(row.as_ref()).map_err(InputError::Fatal)?;
         Ok(row)
+    }
+
+    /// Fails if a field occurs in no row. `row` is the row that is about to be returned, or `None` at the end.
+    fn check_fields(&mut self, row: Option<&Row<K, V>>) -> Result<(), Error> {
+        let Decoder { unseen, settings, .. } = &self.decoder;
+        let checked = match row {
+            Some(row) if row.value.is_some() && !self.has_values => {
+                self.has_values = true;
+                unseen.check_ahead(&self.paths()?, settings)
+            }
+            None if self.has_values => unseen.check(),
+            _ => Ok(()),
+        };
+        checked.map_err(|problem| problem.into_error(self.pattern.display()))
     }
 
     fn current_position(&self) -> String {
@@ -381,6 +428,10 @@ impl<V: DeserializeOwned + Send + 'static, K: Send + 'static> Input for FileInpu
         // Only regular files can be read again. Reopening a pipe would block, or would return different rows.
         self.paths()
             .is_ok_and(|paths| paths.iter().all(|(path, _)| path.is_file()))
+    }
+
+    fn reads(&self, file: &Path) -> bool {
+        paths::includes(&self.pattern, self.decoder.settings.format, file)
     }
 }
 

@@ -103,6 +103,14 @@ fn to_rust_syntax(text: &str, decimal: char) -> Option<Cow<'_, str>> {
     is_grouped.then(|| Cow::Owned(text.replace(is_separator, "").replace(',', ".")))
 }
 
+/// Rewrites `1 234,5` or `1'234.5` into Rust's syntax. `555 123` may be a code, unless its column has fractions.
+#[cfg(feature = "_flags")]
+pub(super) fn without_spaces(text: &str, mark: DecimalMark) -> Option<Cow<'_, str>> {
+    let is_amount = text.contains(MARKS) || matches!(mark, DecimalMark::Seen(_));
+    let plain = (is_amount && text.contains(OTHER_THOUSANDS_SEPARATORS)).then(|| normalize(text, mark));
+    plain?.ok()?.filter(|plain| looks_numeric(plain))
+}
+
 /// Parses the result of [`normalize`] as an integer. Accepts `12.0`, as many tools export nullable integers that way.
 pub(super) fn integer(plain: &str) -> Option<i128> {
     let (whole, fraction) = plain.split_once('.').unwrap_or((plain, ""));

@@ -63,6 +63,8 @@ pub(super) struct QuoteCheck {
     state: State,
     /// The indices of the malformed fields.
     malformed: Vec<usize>,
+    /// The indices of the fields that start with a quote.
+    quoted: Vec<usize>,
 }
 
 impl QuoteCheck {
@@ -72,12 +74,14 @@ impl QuoteCheck {
             delimiter,
             state: State::FieldStart,
             malformed: Vec::new(),
+            quoted: Vec::new(),
         }
     }
 
     pub(super) fn start_record(&mut self) {
         self.state = State::FieldStart;
         self.malformed.clear();
+        self.quoted.clear();
     }
 
     /// `field` is the index of the field in which `bytes` start.
@@ -93,7 +97,11 @@ impl QuoteCheck {
             self.state = match (self.state, byte) {
                 (State::Quoted, b'"') => State::Closed,
                 (State::Quoted, b'\\') if self.quoting == Quoting::Backslash => State::Escaped,
-                (State::Quoted, _) | (State::Escaped, b'"' | b'\\') | (State::FieldStart, b'"') => State::Quoted,
+                (State::Quoted, _) | (State::Escaped, b'"' | b'\\') => State::Quoted,
+                (State::FieldStart, b'"') => {
+                    self.quoted.push(field);
+                    State::Quoted
+                }
                 (State::Closed, b'"') if self.quoting == Quoting::Doubled => State::Quoted,
                 (State::Escaped, _) | (State::Closed, b'"') => self.mark_malformed(field, State::Quoted),
                 _ if byte == self.delimiter || matches!(byte, b'\r' | b'\n') => {
@@ -113,6 +121,10 @@ impl QuoteCheck {
             self.malformed.push(field);
         }
         next
+    }
+
+    pub(super) fn is_quoted(&self, index: usize) -> bool {
+        self.quoted.contains(&index)
     }
 
     pub(super) fn check_field(&self, index: usize) -> Result<(), Problem> {

@@ -14,6 +14,7 @@ pub(super) struct Settings {
     pub(super) tombstone_column: Option<String>,
     /// The `(field, column)` pairs from `FileInput::column`, for fields that are read from a column with another name.
     pub(super) column_by_field: Vec<(String, String)>,
+    pub(super) optional_fields: Vec<String>,
     pub(super) text_columns: Vec<String>,
     pub(super) quoting: Quoting,
     /// Whether each name in the options occurs in some row. Only then does an omitted field count as null.
@@ -46,9 +47,16 @@ impl Settings {
             .chain(&self.tombstone_column)
     }
 
+    /// Returns the fields that the options name, each after its option.
+    pub(super) fn named_fields(&self) -> impl Iterator<Item = (&'static str, &String)> {
+        let renamed = self.column_by_field.iter().map(|(field, _)| ("column", field));
+        renamed.chain(self.optional_fields.iter().map(|field| ("optional_column", field)))
+    }
+
     /// Returns the names that a header is expected to have.
     pub(super) fn expected_names(&self) -> Vec<&str> {
         self.named_columns()
+            .chain(&self.text_columns)
             .map(String::as_str)
             .chain(self.fields().iter().copied())
             .collect()
@@ -71,8 +79,8 @@ impl Settings {
             "the decimal mark must be '.' or ','".to_owned()
         } else if self.times.format.is_some() && self.times.unit.is_some() {
             "`time_format` and `time_unit` exclude each other".to_owned()
-        } else if let Some((field, _)) = self.column_by_field.iter().find(|(field, _)| is_unknown(field)) {
-            format!("`column` names the field `{field}`, which the type of the rows lacks")
+        } else if let Some((option, field)) = self.named_fields().find(|(_, field)| is_unknown(field)) {
+            format!("`{option}` names the field `{field}`, which the type of the rows lacks")
         } else if self.shape == Shape::RawJson && (format != Format::JsonLines || !self.text_columns.is_empty()) {
             "raw JSON values need JSON Lines, and exclude `text_column`".to_owned()
         } else {

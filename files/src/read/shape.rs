@@ -1,6 +1,9 @@
 //! Determines the `Shape` of a row type, which says which columns it reads. No row is needed to determine it.
-use serde::de::{DeserializeOwned, Deserializer, Visitor};
+use std::hash::{BuildHasher, RandomState};
 
+use serde::de::{DeserializeOwned, DeserializeSeed, Deserializer, MapAccess, Visitor, value::StrDeserializer};
+
+use super::deserializer::RowDeserializer;
 use crate::{problem::Problem, time::TIMESTAMP_NEWTYPE};
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -21,6 +24,49 @@ impl Shape {
         let mut shape = Self::Single;
         let _ = V::deserialize(ShapeProbe(&mut shape));
         shape
+    }
+}
+
+/// Returns the names of each field of a struct. Serde lists aliases as if they were fields.
+pub(super) fn group_aliases<V: DeserializeOwned>(shape: Shape) -> Vec<Vec<&'static str>> {
+    let Shape::Struct(names) = shape else {
+        return Vec::new();
+    };
+    let (hasher, mut groups) = (RandomState::new(), Vec::<(Option<u64>, Vec<_>)>::new());
+    for &name in names {
+        let mut probe = FieldProbe {
+            name,
+            hasher: &hasher,
+            field: None,
+        };
+        let _ = V::deserialize(RowDeserializer(&mut probe));
+        match groups.iter_mut().find(|(field, _)| *field == probe.field) {
+            Some((_, group)) => group.push(name),
+            None => groups.push((probe.field, vec![name])),
+        }
+    }
+    groups.into_iter().map(|(_, group)| group).collect()
+}
+
+/// A row with one name. A derived `Deserialize` turns it into a variant of a private enum, which has one for each field.
+struct FieldProbe<'a> {
+    name: &'static str,
+    hasher: &'a RandomState,
+    /// The hash of that variant.
+    field: Option<u64>,
+}
+
+impl<'de> MapAccess<'de> for FieldProbe<'_> {
+    type Error = Problem;
+
+    fn next_key_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<Option<S::Value>, Problem> {
+        let field = seed.deserialize(StrDeserializer::<Problem>::new(self.name))?;
+        self.field = Some(self.hasher.hash_one(std::mem::discriminant(&field)));
+        Ok(None)
+    }
+
+    fn next_value_seed<S: DeserializeSeed<'de>>(&mut self, _: S) -> Result<S::Value, Problem> {
+        Err(Problem::row(""))
     }
 }
 

@@ -14,6 +14,7 @@ use super::{
     partitions::with_partition_columns,
     settings::Settings,
     shape::Shape,
+    unseen::UnseenFields,
 };
 use crate::{format::Format, problem::Problem, time::TimeParser};
 
@@ -70,17 +71,15 @@ pub(super) struct Decoder<V, K> {
     pub(super) settings: Settings,
     pub(super) key: Key<V, K>,
     pub(super) time: Option<Function<V, i64>>,
+    pub(super) unseen: UnseenFields,
 }
 
 impl<V: DeserializeOwned, K> Decoder<V, K> {
     fn row(&self, source: &dyn Source, bindings: &Bindings, times: &TimeParser) -> Result<Row<K, V>, Problem> {
         let is_tombstone = match &bindings.tombstone {
-            Some(binding) => read(
-                binding,
-                source,
-                times,
-                |cell| Ok(!cell.0.is_null() && cell.0.to_bool()?),
-            )?,
+            Some(binding) => read(binding, source, times, |cell| {
+                Ok(!cell.0.is_null() && !cell.0.is_quoted_null() && cell.0.to_bool()?)
+            })?,
             None => false,
         };
         let is_value_needed = !is_tombstone || self.time.is_some() || matches!(self.key, Key::Function(_));
@@ -235,11 +234,11 @@ impl Reader {
     fn decode<V: DeserializeOwned, K>(&mut self, decoder: &Decoder<V, K>) -> Result<Row<K, V>, Problem> {
         let bindings = match &mut self.bindings {
             Some(bindings) => bindings,
-            none => none.insert(Bindings::new(
-                self.source.names(),
-                &decoder.settings,
-                self.source.json_line().is_some(),
-            )?),
+            none => {
+                let (names, is_json) = (self.source.names(), self.source.json_line().is_some());
+                decoder.unseen.note(names, &decoder.settings);
+                none.insert(Bindings::new(names, &decoder.settings, is_json)?)
+            }
         };
         decoder.row(&*self.source, bindings, &self.times)
     }
@@ -261,7 +260,9 @@ impl Reader {
                 false if settings.time_of_day_column.as_deref() == Some(name) => {
                     "correct the name in `date_and_time_columns`"
                 }
-                false => "give the column's name (`column`), or make the field optional",
+                false => {
+                    "give the column's name (`column`), or make the field optional (`Option` and `optional_column`)"
+                }
             };
             return match listed {
                 Some(listed) => {

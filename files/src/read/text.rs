@@ -64,7 +64,7 @@ impl Text {
     }
 }
 
-fn read_prefix(bytes: &mut dyn Read, length: usize) -> Result<Vec<u8>, Problem> {
+pub(super) fn read_prefix(bytes: &mut dyn Read, length: usize) -> Result<Vec<u8>, Problem> {
     let mut prefix = Vec::new();
     let read = bytes.take(length as u64).read_to_end(&mut prefix);
     read.map(|_| prefix).map_err(Problem::read_error)

@@ -97,8 +97,10 @@ impl CsvEncoder {
 
     /// Appends `prefix` and `text` as one field. The field is quoted if it contains a quote, a line break or any common
     /// delimiter. That includes delimiters that this file does not use, because a spreadsheet may assume another one.
+    /// Text that spells null is quoted too.
     fn write_field(&mut self, prefix: &[u8], text: &[u8]) {
-        let quote = text.iter().any(|byte| b",;\t|\"\r\n".contains(byte)).then_some(b'"');
+        let spells_null = crate::NULL_WORDS.iter().any(|word| word.as_bytes() == text);
+        let quote = (spells_null || text.iter().any(|byte| b",;\t|\"\r\n".contains(byte))).then_some(b'"');
         self.buffer.extend(quote);
         self.buffer.extend(prefix);
         for &byte in text {

@@ -63,7 +63,8 @@ enum State {
 /// Writes values of type `V`, whose keys have type `K`, to a CSV, JSON Lines or Parquet file.
 ///
 /// Each field of `V` is a column. A value without fields is written to the column `value`. A tombstone has only nulls.
-/// The rows go to a hidden temporary file, which replaces the target only when the replay has succeeded.
+/// The rows go to a hidden temporary file, which replaces the target only when the replay has succeeded. The replay
+/// refuses a target that one of its inputs reads, or that belongs to an input's directory or pattern.
 ///
 /// | Rust type | Parquet | CSV |
 /// |---|---|---|
@@ -221,6 +222,10 @@ fn closed_error() -> Problem {
 impl<V: Serialize + 'static, K: 'static> Output for FileOutput<V, K> {
     type Key = K;
     type Value = V;
+
+    fn file(&self) -> Option<&Path> {
+        Some(&self.path)
+    }
 
     fn prepare(&mut self, topology: &Topology) -> Result<(), Error> {
         self.layout.samples = serde_json::to_value(topology.feature_columns()).unwrap_or_default();

@@ -76,8 +76,8 @@ fn missing_columns_and_wrong_formats_are_fatal() {
     let headless = read(folder.payments("p.csv", "4242,0,2\n4242,0,3\n")).fatal.unwrap();
     assert!(headless.contains("header") && !headless.contains("4242"), "{headless}");
     assert_fails(folder.payments("p.csv", b"PK\x03\x04"), &["Excel"]);
-    assert_fails(folder.payments("p.json", "[\n{}\n]\n"), &["not JSON Lines"]);
-    assert_fails(folder.payments("p.json", "[{},{}]"), &["not JSON Lines"]);
+    assert_fails(folder.payments("p.json", "{\n\"rows\": []\n}\n"), &["not JSON Lines"]);
+    assert_fails(folder.payments("p.jsonl", "{}\r{}\r"), &["carriage returns"]);
 }
 
 #[test]

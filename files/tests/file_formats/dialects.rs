@@ -160,7 +160,8 @@ fn options_override_the_detection() {
     let input = input
         .column("card_id", "pan")
         .column("at", "When")
-        .column("amount", "Sum");
+        .column("amount", "Sum")
+        .optional_column("note");
     assert_eq!(values(input.time(|payment| payment.at))[0].amount, 2.0);
     assert_fails(FileInput::<Payment>::open(&path), &["export.dat", "extension"]);
     assert_fails(folder.payments("p.jsonl", "{}").delimiter(';'), &["only to CSV"]);
@@ -178,7 +179,12 @@ fn untyped_rows_guess_numbers_but_keep_codes() {
         let text = "id;code;ip;sum;ok;none\n12;007;192.168.100.200;1.234,5;true;\n";
         let input = || FileInput::<Value>::open(folder.file("p.csv", format!("{title}{text}"))).time(|_| 0);
         let row = json!({"id": 12, "code": "007", "ip": "192.168.100.200", "sum": 1234.5, "ok": true, "none": null});
-        assert_eq!(values(input()), [row], "{title}");
+        // Only a known name confirms a header below a line of several fields.
+        match title.contains("From") {
+            true => assert_fails(input(), &["line 2 may be the real header"]),
+            false => assert_eq!(values(input()), std::slice::from_ref(&row), "{title}"),
+        }
+        assert_eq!(values(input().key_column("id")), [row], "{title}");
         assert_eq!(values(input().text_column("ID"))[0]["id"], "12");
     }
 }

@@ -8,10 +8,13 @@ mod dialects;
 mod exports;
 #[path = "../../../tests/corpus/replay.rs"]
 mod fuzz;
+mod json_arrays;
+mod misreads;
 #[cfg(feature = "zstd")]
 mod other_tools;
 #[cfg(feature = "parquet")]
 mod outputs;
+mod overwrites;
 #[cfg(feature = "parquet")]
 mod parquet_types;
 mod properties;

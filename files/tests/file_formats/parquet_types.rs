@@ -57,7 +57,9 @@ fn a_text_column_has_one_decimal_mark() {
     let folder = Folder::new();
     let file = |amounts: [&str; 2]| {
         let column: ArrayRef = Arc::new(StringArray::from(amounts.to_vec()));
-        Parquet::<Sale>::open(write_parquet(&folder, "sales", [("amount", column)])).time(|_| 0)
+        Parquet::<Sale>::open(write_parquet(&folder, "sales", [("amount", column)]))
+            .optional_column("shop")
+            .time(|_| 0)
     };
     let amounts = |input| Vec::from_iter(values(input).iter().map(|sale: &Sale| sale.amount));
     assert_eq!(amounts(file(["1.250", "57,55"])), [1250.0, 57.55]);

@@ -36,7 +36,9 @@ impl Folder {
     }
 
     pub(crate) fn payments(&self, name: &str, content: impl AsRef<[u8]>) -> FileInput<Payment> {
-        FileInput::<Payment>::open(self.file(name, content)).time(|payment| payment.at)
+        FileInput::<Payment>::open(self.file(name, content))
+            .optional_column("note")
+            .time(|payment| payment.at)
     }
 
     #[cfg(feature = "parquet")]

@@ -213,10 +213,11 @@ fn the_output_has_all_alerts_and_never_replaces_the_input() {
             .map(|second| format!("2025-03-04 10:30:{second:02},a,2\n")),
     );
     fs::write(&input, format!("time,card,amount\n{rows}")).unwrap();
-    for source in [&input, &pattern] {
+    let sibling = input.replace(".csv", "-alerts.csv");
+    for (source, target) in [(&input, &input), (&pattern, &input), (&pattern, &sibling)] {
         assert_has(
-            &run(PROGRAM, &[source, "--output", &input]).1,
-            &["may be part of the input"],
+            &run(PROGRAM, &[source, "--output", target]).1,
+            &["belongs to the input"],
         );
     }
     let (_, text) = run(PROGRAM, &[&input, "--output", &output]);

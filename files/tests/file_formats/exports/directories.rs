@@ -94,7 +94,11 @@ fn a_named_format_ignores_other_formats_and_documents() {
         .put("LICENSE", "x")
         .put("done", "");
     assert_eq!(
-        read(Csv::open(folder.path("")).time_column("at"), line).unwrap(),
+        read(
+            Csv::open(folder.path("")).optional_column("note").time_column("at"),
+            line
+        )
+        .unwrap(),
         ["- 1 -"]
     );
 }

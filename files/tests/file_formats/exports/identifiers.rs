@@ -72,7 +72,7 @@ fn every_form_of_a_rounded_key_is_rejected_unless_keys_are_floats() {
             folder.open::<Payment>("p.csv"),
             &["line 2, column `card`", "lost digits"],
         );
-        let floats = FileInput::<Payment, f64>::open(folder.path("p.csv"));
+        let floats = FileInput::<Payment, f64>::open(folder.path("p.csv")).optional_column("note");
         read(floats.key_column("card").time_column("at"), |_| ()).unwrap();
     }
 }
@@ -99,7 +99,9 @@ fn integer_keys_with_a_fraction_cause_one_warning() {
         .with_writer(fs::File::create(folder.path("log")).unwrap());
     tracing::subscriber::with_default(log.finish(), || {
         assert_eq!(read(folder.open("p.csv"), line).unwrap()[0], "17850.0 1 -");
-        let integers = FileInput::<Payment, i64>::open(folder.path("p.csv")).key_column("card");
+        let integers = FileInput::<Payment, i64>::open(folder.path("p.csv"))
+            .optional_column("note")
+            .key_column("card");
         assert_eq!(read(integers.time_column("at"), |row| row.key).unwrap()[0], Some(17850));
     });
     let log = fs::read_to_string(folder.path("log")).unwrap();

@@ -5,7 +5,7 @@ mod names;
 mod numbers;
 mod quotes;
 
-use std::{fmt::Debug, fs, path::PathBuf};
+use std::{any::TypeId, fmt::Debug, fs, path::PathBuf};
 
 use millstream::replay::{Input, InputError, Output, Row};
 use millstream_files::*;
@@ -90,8 +90,12 @@ impl Folder {
         )
     }
 
-    fn open<V: DeserializeOwned>(&self, name: &str) -> FileInput<V> {
-        FileInput::open(self.path(name)).key_column("card").time_column("at")
+    fn open<V: DeserializeOwned + 'static>(&self, name: &str) -> FileInput<V> {
+        let input = FileInput::open(self.path(name)).key_column("card").time_column("at");
+        match TypeId::of::<V>() == TypeId::of::<Payment>() {
+            true => input.optional_column("note"),
+            false => input,
+        }
     }
 }
 

@@ -11,7 +11,7 @@ const REWORDINGS: [(&str, &str); 6] = [
         "",
     ),
     (
-        "give the column's name (`column`), or make the field optional",
+        "give the column's name (`column`), or make the field optional (`Option` and `optional_column`)",
         "correct the name",
     ),
     (" in `key_column`, `time_column` or `tombstone_column`", ""),

@@ -31,7 +31,7 @@ impl Arguments {
 
     pub(crate) fn alert_file(&self) -> Result<Option<FileOutput<Verdict>>, String> {
         let Some(path) = &self.output else { return Ok(None) };
-        check_output(&self.file, path)?;
+        check_output(&self.input::<Verdict>(), path)?;
         Ok(Some(FileOutput::create(path).key_column("card").time_column("time")))
     }
 }

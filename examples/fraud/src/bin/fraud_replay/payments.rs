@@ -33,6 +33,12 @@ struct Fields {
     chosen_time: Option<String>,
 }
 
+/// A field is read only once `column` has chosen its column.
+fn fields(arguments: &Arguments) -> FileInput<Fields> {
+    let names = ["amount", "label", "user", "year", "month", "day", "time"].map(|name| format!("chosen_{name}"));
+    names.into_iter().fold(arguments.input(), FileInput::optional_column)
+}
+
 /// What the start of the file reveals.
 pub(crate) struct Layout {
     pub(crate) names: Vec<String>,
@@ -47,7 +53,7 @@ impl Layout {
         let mut chosen = arguments.columns.choose(&names)?;
         let mut first_time = first_text(arguments, &chosen.time).unwrap_or_default();
         // The name does not tell: `time` beside `date` may also be a whole timestamp.
-        let is_whole = || arguments.input::<Fields>().time_column(&chosen.time).next_row().is_ok();
+        let is_whole = || fields(arguments).time_column(&chosen.time).next_row().is_ok();
         if chosen.date.is_empty() && is_time_of_day(&first_time) && !is_whole() {
             chosen.date = find_date(&names);
             if chosen.date.is_empty() {
@@ -71,10 +77,7 @@ impl Layout {
 
 /// Errors are left to the replay, which meets them again.
 fn first_text(arguments: &Arguments, column: &str) -> Option<String> {
-    let mut input = arguments
-        .input::<Fields>()
-        .column("chosen_time", column)
-        .time(|_| Timestamp(0));
+    let mut input = fields(arguments).column("chosen_time", column).time(|_| Timestamp(0));
     let text = std::iter::from_fn(|| input.next_row().ok()?).find_map(|row| row.value?.chosen_time)?;
     Some(text.trim().to_owned())
 }
@@ -94,8 +97,7 @@ pub(crate) struct Payments {
 
 impl Payments {
     pub(crate) fn open(arguments: &Arguments, chosen: &ChosenColumns) -> Result<Self, &'static str> {
-        let mut file = arguments
-            .input::<Fields>()
+        let mut file = fields(arguments)
             .key_column(&chosen.card)
             .column("chosen_amount", &chosen.amount);
         file = chosen
