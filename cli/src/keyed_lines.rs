@@ -21,12 +21,21 @@ const MAX_KEY_COLONS: usize = 64;
 pub(crate) fn starts_with_keyed_json(path: &Path) -> bool {
     let is_keyed =
         |line: String| split_before_json(&line).is_some_and(|(_, value)| value.trim_start().starts_with('{'));
-    !["csv", "tsv"].contains(&&*extension(path))
-        && lines(path).is_ok_and(|mut lines| {
-            lines
-                .next()
-                .is_some_and(|line| line.is_ok_and(|(_, line)| is_keyed(line)))
-        })
+    !["csv", "tsv"].contains(&&*extension(path)) && first_line(path).is_some_and(is_keyed)
+}
+
+/// Returns whether the first line ends with a JSON object, after text that may be a key and its delimiter.
+pub(crate) fn has_text_before_json(path: &Path) -> bool {
+    let line = first_line(path).unwrap_or_default();
+    let start = leading_json(&line).unwrap_or(0);
+    let (key, value) = line.split_at(line[start..].find('{').map_or(0, |at| start + at));
+    !key.trim().is_empty()
+        && !key.starts_with('#')
+        && serde_json::from_str::<Value>(value).is_ok_and(|value| value.is_object())
+}
+
+fn first_line(path: &Path) -> Option<String> {
+    Some(lines(path).ok()?.next()?.ok()?.1)
 }
 
 /// Returns the length of the JSON object, array or string at the start of a line, which is its key or its whole value.

@@ -1,60 +1,81 @@
-//! Finds the records that a topic would reject, without sending them.
+//! Finds the records that a topic would reject or expire, without sending them.
 use millstream::{
-    cluster::{Cluster, ErrorClass},
-    internal::cluster::{Producer, ProducerConfig, ProducerRecord, RecordSize, TopicHandle},
+    cluster::{Admin, Cluster, ErrorClass},
+    internal::cluster::{
+        Producer, ProducerConfig, ProducerRecord, TopicHandle, TopicRules,
+        codes::{INVALID_RECORD, INVALID_TIMESTAMP},
+    },
 };
 
 use crate::{
     admin::{CLIENT_ID, REQUEST_TIMEOUT},
     failure::Result,
+    moment::format_time,
     waker::ThreadWaker,
 };
 
-pub(crate) struct TopicLimits {
+pub(crate) struct TopicLimits<'a> {
     /// It knows the codec and `max.request.size`.
     producer: Box<dyn Producer>,
-    topic: TopicHandle,
-    max_bytes: usize,
-    is_compacted: bool,
+    topic: &'a str,
+    handle: TopicHandle,
+    rules: TopicRules,
+    /// A principal with the ACL `WRITE` may lack `DESCRIBE_CONFIGS`.
+    are_rules_known: bool,
+    now: i64,
 }
 
-impl TopicLimits {
-    /// Takes the topic's `max.message.bytes` and `cleanup.policy`, where they are known.
-    pub(crate) fn new(
-        cluster: &dyn Cluster,
-        topic: &str,
-        max_bytes: Option<&str>,
-        policy: Option<&str>,
-    ) -> Result<Self> {
+impl<'a> TopicLimits<'a> {
+    pub(crate) fn read(cluster: &dyn Cluster, admin: &mut dyn Admin, topic: &'a str, now: i64) -> Result<Self> {
+        let rules = TopicRules::read(admin, topic, REQUEST_TIMEOUT)?;
         let config = ProducerConfig::new(CLIENT_ID, None, REQUEST_TIMEOUT);
         let mut producer = cluster.producer(&config, ThreadWaker::for_current_thread())?;
         Ok(Self {
-            topic: producer.topic(topic)?,
+            handle: producer.topic(topic)?,
             producer,
-            max_bytes: max_bytes.and_then(|bytes| bytes.parse().ok()).unwrap_or(usize::MAX),
-            is_compacted: policy.is_some_and(|policy| policy.contains("compact")),
+            topic,
+            rules: rules.unwrap_or(TopicRules {
+                retention_ms: Some(TopicRules::DEFAULT_RETENTION_MS),
+                ..TopicRules::default()
+            }),
+            are_rules_known: rules.is_some(),
+            now,
         })
     }
 
-    /// Returns why the record would be rejected, and what to do.
-    pub(crate) fn objection(&mut self, key: Option<&str>, value: &str) -> Result<Option<String>> {
-        if key.is_none() && self.is_compacted {
-            return Ok(Some(
-                "a compacted topic accepts no record without a key; give each row one, with --key or -K".into(),
-            ));
-        }
-        let record = ProducerRecord::new(self.topic, 0, key.map(str::as_bytes), Some(value.as_bytes()));
-        let excess = match self.producer.measure(&record, self.max_bytes) {
-            Ok(Some(RecordSize::Exact(bytes))) if bytes > self.max_bytes => {
-                format!(
-                    "a record of {bytes} bytes exceeds max.message.bytes of the topic, {} bytes",
-                    self.max_bytes
-                )
+    pub(crate) fn is_expired(&self, timestamp: i64) -> bool {
+        self.rules.is_expired(timestamp, self.now)
+    }
+
+    pub(crate) fn describe_retention(&self) -> String {
+        match self.rules.retention_ms.filter(|_| self.are_rules_known) {
+            Some(ms) => format!(
+                "the topic's retention, which begins at {}",
+                format_time(self.now.saturating_sub(ms))
+            ),
+            None => {
+                "Kafka's default retention of a week (reading the topic's own needs the ACL DESCRIBE_CONFIGS)".into()
             }
-            Ok(_) => return Ok(None),
-            Err(error) if error.class == ErrorClass::Refused => error.message,
-            Err(error) => return Err(error.into()),
+        }
+    }
+
+    /// Returns why the record would be rejected, and what to do.
+    pub(crate) fn objection(&mut self, key: Option<&str>, value: &str, timestamp: i64) -> Result<Option<String>> {
+        let record = ProducerRecord::new(self.handle, 0, key.map(str::as_bytes), Some(value.as_bytes()));
+        let refusal = match self.rules.check(
+            self.topic,
+            &record.with_timestamp(timestamp),
+            self.now,
+            &mut *self.producer,
+        ) {
+            Err(error) if error.class == ErrorClass::Refused => error,
+            checked => return Ok(checked.map(|()| None)?),
         };
-        Ok(Some(format!("{excess}; shorten the row, or raise that limit")))
+        let advice = match refusal.code {
+            INVALID_RECORD => "give each row one, with --key or -K",
+            INVALID_TIMESTAMP => "correct the time, or raise that limit",
+            _ => "shorten the row, or raise that limit",
+        };
+        Ok(Some(format!("{}; {advice}", refusal.message)))
     }
 }

@@ -14,9 +14,9 @@ use millstream::{
 };
 use millstream_files::{
     FileInput,
-    flags::{FileFlags, key_warnings},
+    flags::{ColumnTypes, FileFlags, UntypedRow, key_warnings},
 };
-use serde_json::{Value, json};
+use serde_json::json;
 use tempfile::NamedTempFile;
 use tracing::{Dispatch, dispatcher};
 
@@ -25,7 +25,6 @@ use crate::{
     escape::escape,
     failure::{Exit, Failure, Result as Outcome},
     keyed_lines,
-    moment::format_time,
     terminal::Terminal,
     topic_limits::TopicLimits,
 };
@@ -54,6 +53,9 @@ pub(crate) struct Write {
     /// Send this column as a JSON string even if it has only digits; may be repeated.
     #[arg(long, value_name = "COLUMN")]
     text: Vec<String>,
+    /// Send rows even if they are older than the topic's retention, which can delete them at once.
+    #[arg(long)]
+    accept_expired: bool,
     #[command(flatten)]
     flags: FileFlags,
 }
@@ -65,11 +67,36 @@ struct Source<'a> {
     has_keyed_lines: bool,
 }
 
-/// The file is read twice, and its warnings are logged the first time.
+/// The file is read several times, and its warnings are logged the first time.
 #[derive(Clone, Copy)]
 enum Pass {
-    Check,
-    Send,
+    First,
+    Later,
+}
+
+/// The value of a record.
+enum Content {
+    Line(String),
+    Row(UntypedRow),
+}
+
+impl Content {
+    fn into_text(self, types: &ColumnTypes) -> String {
+        match self {
+            Self::Line(text) => text,
+            Self::Row(row) => types.to_json(&row),
+        }
+    }
+}
+
+/// What a file has, if the topic accepts all its rows.
+#[derive(Default)]
+struct Findings {
+    rows: u64,
+    without_key: u64,
+    expired: u64,
+    first_expired: Option<String>,
+    warnings: BTreeSet<String>,
 }
 
 impl Write {
@@ -83,48 +110,27 @@ impl Write {
             return Err(Failure::new(Exit::Missing, message));
         }
         let now = crate::moment::now_ms();
-        // Ignore errors, because a principal with the Write ACL may lack the DescribeConfigs ACL.
-        let mut setting = |name| admin.topic_setting(&topics, name, REQUEST_TIMEOUT).ok()?.pop()?;
-        let (max_bytes, policy) = (setting("max.message.bytes"), setting("cleanup.policy"));
-        let mut limits = TopicLimits::new(cluster, &self.topic, max_bytes.as_deref(), policy.as_deref())?;
-        let expires_by_timestamp = policy.is_none_or(|policy| policy.contains("delete"))
-            && setting("message.timestamp.type").is_none_or(|kind| kind == "CreateTime");
-        let retention = setting("retention.ms").and_then(|ms| ms.parse::<i64>().ok());
-        let retention_cutoff = retention
-            .filter(|ms| expires_by_timestamp && *ms >= 0)
-            .map_or(0, |ms| now.saturating_sub(ms));
+        let mut limits = TopicLimits::read(cluster, &mut *admin, &self.topic, now)?;
 
         // Read the whole file before sending anything. If a row is bad, the corrected file can then be sent without
         // duplicates.
         let copy = self.copy_of_pipe()?;
         let path = copy.as_ref().map_or(&*self.file, NamedTempFile::path);
-        let (mut rows, mut expired, mut without_key) = (0_u64, 0_u64, 0_u64);
-        let (has_keyed_lines, mut suspect_forms) = (self.has_keyed_lines(path), BTreeSet::new());
-        let source = Source { path, has_keyed_lines };
-        self.for_each_row(source, now, Pass::Check, |key, value, time, position| {
-            if let Some(objection) = limits.objection(key.as_deref(), &value)? {
-                return Err(Failure::new(
-                    Exit::Usage,
-                    escape(&format!("{}: {objection}", position())),
-                ));
-            }
-            // `FileInput` warns of the keys of other files.
-            suspect_forms.extend(key.iter().filter(|_| has_keyed_lines).flat_map(|key| key_warnings(key)));
-            rows += 1;
-            without_key += u64::from(key.is_none());
-            expired += u64::from(time < retention_cutoff);
-            Ok(())
-        })
-        .map_err(|failure| failure.during("nothing was written"))?;
-        for warning in suspect_forms {
+        let has_keyed_lines = self.has_keyed_lines(path);
+        let (source, mut findings) = (Source { path, has_keyed_lines }, Findings::default());
+        let types = self.choose_types(source, now, &mut findings).and_then(|types| {
+            self.check(source, now, &types, &mut limits, &mut findings)?;
+            Ok(types)
+        });
+        let types = types.map_err(|failure| failure.during("nothing was written"))?;
+        let Findings {
+            rows,
+            without_key,
+            expired,
+            ..
+        } = findings;
+        for warning in findings.warnings {
             terminal.line(&format!("warning: {warning}"))?;
-        }
-        if expired > 0 {
-            terminal.line(&format!(
-                "warning: {expired} of {rows} records are older than {}, so the topic's retention may delete them at \
-                 once; raise retention.ms, or use a replay or a warm start for history",
-                format_time(retention_cutoff)
-            ))?;
         }
         if without_key > 0 {
             let advice = match self.key.is_some() || has_keyed_lines {
@@ -136,11 +142,76 @@ impl Write {
                  need{advice}"
             ))?;
         }
-        let rows = self.send(cluster, source, now, terminal, rows)?;
+        let rows = self.send(cluster, source, now, &types, terminal, rows)?;
         terminal.print(
             || format!("wrote {rows} records to {}\n", self.topic),
             || json!({"topic": self.topic, "written": rows, "beyond_retention": expired, "without_key": without_key}),
         )
+    }
+
+    /// Counts the rows, and finds the type of each column. The size of a record is known only after that.
+    fn choose_types(&self, source: Source<'_>, now: i64, findings: &mut Findings) -> Outcome<ColumnTypes> {
+        let mut types = ColumnTypes::default();
+        let read = self.for_each_row(source, now, Pass::First, |key, content, _, position| {
+            findings.rows += 1;
+            findings.without_key += u64::from(key.is_none());
+            match content {
+                // `FileInput` warns of the keys of other files.
+                Content::Line(_) => findings
+                    .warnings
+                    .extend(key.iter().flat_map(|key| key_warnings(key)).map(str::to_owned)),
+                Content::Row(row) => findings.warnings.extend(types.add(&row).into_iter().map(|name| {
+                    escape(&format!(
+                        "the column `{name}` is sent as text, because its type changes in {}",
+                        position()
+                    ))
+                })),
+            }
+            Ok(())
+        });
+        let is_unread = !source.has_keyed_lines && (read.is_err() || findings.rows == 0);
+        if is_unread && keyed_lines::has_text_before_json(source.path) {
+            let cause = read
+                .err()
+                .map_or("the file has no rows".to_owned(), |failure| failure.message);
+            let advice =
+                "the first line looks like a key and a JSON value: pass -K with the text between them, as in -K'|'";
+            return Err(Failure::new(Exit::Usage, format!("{cause}; {advice}")));
+        }
+        read.map(|()| types)
+    }
+
+    /// Fails if the topic would reject a row, or if its retention could delete one at once.
+    fn check(
+        &self,
+        source: Source<'_>,
+        now: i64,
+        types: &ColumnTypes,
+        limits: &mut TopicLimits<'_>,
+        findings: &mut Findings,
+    ) -> Outcome {
+        self.for_each_row(source, now, Pass::Later, |key, content, time, position| {
+            if let Some(objection) = limits.objection(key.as_deref(), &content.into_text(types), time)? {
+                return Err(Failure::new(
+                    Exit::Usage,
+                    escape(&format!("{}: {objection}", position())),
+                ));
+            }
+            if limits.is_expired(time) {
+                findings.expired += 1;
+                findings.first_expired.get_or_insert_with(position);
+            }
+            Ok(())
+        })?;
+        let Some(first) = findings.first_expired.as_ref().filter(|_| !self.accept_expired) else {
+            return Ok(());
+        };
+        let (expired, rows, retention) = (findings.expired, findings.rows, limits.describe_retention());
+        let message = format!(
+            "{expired} of {rows} rows, first {first}, are older than {retention}, so Kafka may delete them at once; raise \
+             retention.ms, use a replay or a warm start for history, or pass --accept-expired"
+        );
+        Err(Failure::new(Exit::Refused, escape(&message)))
     }
 
     /// Copies the input to a temporary file if it can be read only once.
@@ -169,6 +240,7 @@ impl Write {
         cluster: &dyn Cluster,
         source: Source<'_>,
         now: i64,
+        types: &ColumnTypes,
         terminal: &Terminal<'_>,
         rows: u64,
     ) -> Outcome<u64> {
@@ -176,17 +248,17 @@ impl Write {
         let writer = cluster.writer(&self.topic, OptionSerde::new(StringSerde), StringSerde);
         let mut writer = writer.map_err(|error| Failure::of_client(&error))?;
         let (bar, mut sent) = (terminal.progress("writing", rows), 0);
-        self.for_each_row(source, now, Pass::Send, |key, value, time, _| {
+        self.for_each_row(source, now, Pass::Later, |key, content, time, _| {
             bar.inc(1);
             sent += 1;
-            writer.send_at(key, value, time).map_err(failed)
+            writer.send_at(key, content.into_text(types), time).map_err(failed)
         })?;
         bar.finish_and_clear();
         writer.flush().map_err(failed).map(|()| sent)
     }
 
-    fn input(&self, path: &Path, now: i64) -> FileInput<Value> {
-        let mut input = self.flags.open::<Value>(path).arrival_order().time(move |_| now);
+    fn input(&self, path: &Path, now: i64) -> FileInput<UntypedRow> {
+        let mut input = self.flags.open::<UntypedRow>(path).arrival_order().time(move |_| now);
         input = self.key.iter().fold(input, FileInput::key_column);
         input = self.time.iter().fold(input, FileInput::time_column);
         input = self.text.iter().fold(input, FileInput::text_column);
@@ -208,20 +280,20 @@ impl Write {
         Source { path, has_keyed_lines }: Source<'_>,
         now: i64,
         pass: Pass,
-        mut on_row: impl FnMut(Option<String>, String, i64, &dyn Fn() -> String) -> Outcome,
+        mut on_row: impl FnMut(Option<String>, Content, i64, &dyn Fn() -> String) -> Outcome,
     ) -> Outcome {
         if has_keyed_lines {
             let delimiter = self.key_delimiter.as_deref();
             return keyed_lines::for_each_record(path, delimiter, |key, value, line| {
-                on_row(key, value, now, &|| keyed_lines::position(path, line))
+                on_row(key, Content::Line(value), now, &|| keyed_lines::position(path, line))
             });
         }
         let mut input = self.input(path, now);
         let invalid = |message: String| Failure::new(Exit::Usage, escape(&with_flags(&message)));
         loop {
             let row = match pass {
-                Pass::Check => input.next_row(),
-                Pass::Send => dispatcher::with_default(&Dispatch::none(), || input.next_row()),
+                Pass::First => input.next_row(),
+                Pass::Later => dispatcher::with_default(&Dispatch::none(), || input.next_row()),
             };
             match row {
                 Ok(Some(row)) if row.timestamp < 0 => {
@@ -232,14 +304,14 @@ impl Write {
                 }
                 Ok(Some(row)) if row.value.as_ref().is_some_and(has_json_as_column_name) => {
                     return Err(invalid(format!(
-                        "{}: the first line was read as a CSV header, but contains JSON; pass -K with the text between \
-                         key and value, or --file-format json-lines",
+                        "{}: the first line was read as a CSV header, but contains JSON; if each line is JSON, pass \
+                         --file-format json-lines",
                         input.position()
                     )));
                 }
                 Ok(Some(row)) => {
-                    let value = row.value.unwrap_or_default().to_string();
-                    on_row(row.key, value, row.timestamp, &|| input.position())?;
+                    let content = Content::Row(row.value.unwrap_or_default());
+                    on_row(row.key, content, row.timestamp, &|| input.position())?;
                 }
                 Ok(None) => return Ok(()),
                 // The usual advice for a bad row is to change code. Keep only advice that names a flag.
@@ -253,8 +325,8 @@ impl Write {
     }
 }
 
-fn has_json_as_column_name(row: &Value) -> bool {
-    (row.as_object()).is_some_and(|columns| columns.keys().any(|name| name.contains("{\"")))
+fn has_json_as_column_name(row: &UntypedRow) -> bool {
+    row.names().any(|name| name.contains("{\""))
 }
 
 /// Replaces the methods of `FileInput` that an error names with the flags of this command.

@@ -104,14 +104,124 @@ fn write_sends_nothing_if_the_topic_would_reject_a_row() {
 }
 
 #[test]
-fn write_warns_about_retention() {
+fn write_sends_nothing_if_retention_would_delete_a_row() {
+    let (cluster, folder) = (cluster(), tempfile::tempdir().unwrap());
+    let csv = write_file(&folder, "a.csv", "at,n\n2100-01-01,1\n2020-01-01,2\n");
+    let count = |topic| {
+        cluster
+            .read(topic, OptionSerde::new(StringSerde), StringSerde)
+            .unwrap()
+            .len()
+    };
+    let day = ("retention.ms", "86400000");
+    cluster.create_topic("day", 1, &[day]).unwrap();
+    let failure = fail(&cluster, &["write", "day", &csv, "--time", "at"]);
+    let parts = ["nothing was written", "1 of 2 rows", "line 3", "--accept-expired"];
+    assert!(parts.iter().all(|part| failure.message.contains(part)), "{failure}");
+    assert_eq!(count("day"), 0);
+    succeed(&cluster, &["write", "day", &csv, "--time", "at", "--accept-expired"]);
+    assert_eq!(count("day"), 2);
+    for (topic, settings) in [
+        ("forever", &[("retention.ms", "-1")][..]),
+        ("appended", &[day, ("message.timestamp.type", "LogAppendTime")]),
+        ("compacted", &[day, ("cleanup.policy", "compact")]),
+    ] {
+        cluster.create_topic(topic, 1, settings).unwrap();
+        succeed(&cluster, &["write", topic, &csv, "--time", "at", "--key", "n"]);
+        assert_eq!(count(topic), 2);
+    }
+}
+
+#[test]
+fn write_sends_nothing_if_a_time_is_out_of_bounds_or_may_be_expired() {
     let (cluster, folder) = (cluster(), tempfile::tempdir().unwrap());
     let csv = write_file(&folder, "a.csv", "at,n\n2020-01-01,1\n2100-01-01,2\n");
-    for (name, retention, warns) in [("day", "86400000", true), ("forever", "-1", false)] {
-        cluster.create_topic(name, 1, &[("retention.ms", retention)]).unwrap();
-        let output = succeed(&cluster, &["write", name, &csv, "--time", "at"]);
-        assert_eq!(output.contains("warning: 1 of 2 records"), warns, "{output}");
+    cluster
+        .create_topic("bounded", 1, &[("message.timestamp.after.max.ms", "3600000")])
+        .unwrap();
+    millstream::internal::memory::hide_settings(&cluster, "lines", true);
+    for (topic, flags, cause) in [
+        ("bounded", &["--accept-expired"][..], "message.timestamp.after.max.ms"),
+        ("lines", &[], "DESCRIBE_CONFIGS"),
+    ] {
+        let failure = fail(&cluster, &[&["write", topic, &csv, "--time", "at"], flags].concat());
+        assert!(failure.message.contains(cause), "{failure}");
+        assert_eq!(
+            cluster.read(topic, OptionSerde::new(StringSerde), StringSerde).unwrap(),
+            []
+        );
     }
+}
+
+#[test]
+fn write_gives_each_column_one_type_and_keeps_the_digits_of_numbers() {
+    let folder = tempfile::tempdir().unwrap();
+    for (name, content, expected) in [
+        (
+            "a.csv",
+            "zip\n12345\n01234\n",
+            [r#"{"zip":"01234"}"#, r#"{"zip":"12345"}"#],
+        ),
+        ("a.csv", "v\n1.10\n.5\n", [r#"{"v":0.5}"#, r#"{"v":1.10}"#]),
+        (
+            "a.csv",
+            "v;w\n1.234,50;1,5\n7;x\n",
+            [r#"{"v":1234.50,"w":"1,5"}"#, r#"{"v":7,"w":"x"}"#],
+        ),
+        (
+            "a.csv",
+            "a,b\nTRUE,TRUE\nNA,1\n",
+            [r#"{"a":null,"b":"1"}"#, r#"{"a":true,"b":"TRUE"}"#],
+        ),
+        (
+            "a.csv",
+            "a,b\nNA,NA\n1,\"NULL\"\n",
+            [r#"{"a":1,"b":"NULL"}"#, r#"{"a":null,"b":"NA"}"#],
+        ),
+        (
+            "a.csv",
+            "v;w\n1 250,75;555 123\n2 000;555 124\n",
+            [r#"{"v":1250.75,"w":"555 123"}"#, r#"{"v":2000,"w":"555 124"}"#],
+        ),
+        (
+            "a.jsonl",
+            "{\"a\": \"7\"}\n{\"a\": [1.10, {\"b\": 123456789012345678901234567890}]}\n",
+            [r#"{"a":"7"}"#, r#"{"a":[1.10,{"b":123456789012345678901234567890}]}"#],
+        ),
+    ] {
+        let cluster = cluster();
+        succeed(&cluster, &["write", "lines", &write_file(&folder, name, content)]);
+        assert_eq!(records(&cluster), expected.map(|value| (None, value.to_owned())));
+    }
+}
+
+#[test]
+fn write_says_where_a_column_of_numbers_turns_into_text() {
+    let csv = "n\n1\n2\nabout 3\n";
+    let output = succeed(
+        &cluster(),
+        &[
+            "write",
+            "lines",
+            &write_file(&tempfile::tempdir().unwrap(), "a.csv", csv),
+        ],
+    );
+    assert!(
+        output.contains("the column `n` is sent as text") && output.contains("line 4"),
+        "{output}"
+    );
+}
+
+#[test]
+fn write_names_the_flag_for_lines_with_another_key_delimiter() {
+    let (cluster, folder) = (cluster(), tempfile::tempdir().unwrap());
+    for name in ["a.jsonl", "a.txt", "a.csv", "a"] {
+        for text in ["ann|{\"n\":1}\nbob|{\"n\":2}\n", "7\t{\"n\":1,\"m\":2}\n"] {
+            let failure = fail(&cluster, &["write", "lines", &write_file(&folder, name, text)]);
+            assert!(failure.message.contains("pass -K"), "{name}: {failure}");
+        }
+    }
+    assert_eq!(records(&cluster), []);
 }
 
 #[test]
