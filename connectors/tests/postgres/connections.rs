@@ -15,7 +15,8 @@ const TABLE: &str = "CREATE TABLE t (id text PRIMARY KEY, n int)";
 #[tokio::test]
 async fn an_abandoned_write_to_a_silent_server_closes_its_connection() {
     let (server, _) = start(TABLE);
-    let sink_at = |port| Postgres::table(format!("postgres://postgres@127.0.0.1:{port}"), "t");
+    // The proxy forwards one connection, which an attempt at TLS would use up.
+    let sink_at = |port| Postgres::table(format!("postgres://postgres@127.0.0.1:{port}?sslmode=disable"), "t");
     crate::harness::operation::abandoned_write_closes_its_connection(server.port(), sink_at).await;
 }
 
