@@ -62,7 +62,7 @@ impl<'a> TopicLimits<'a> {
     /// Returns why the record would be rejected, and what to do.
     pub(crate) fn objection(&mut self, key: Option<&str>, value: &str, timestamp: i64) -> Result<Option<String>> {
         let record = ProducerRecord::new(self.handle, 0, key.map(str::as_bytes), Some(value.as_bytes()));
-        let refusal = match self.rules.check(
+        let rejection = match self.rules.check(
             self.topic,
             &record.with_timestamp(timestamp),
             self.now,
@@ -71,11 +71,11 @@ impl<'a> TopicLimits<'a> {
             Err(error) if error.class == ErrorClass::Refused => error,
             checked => return Ok(checked.map(|()| None)?),
         };
-        let advice = match refusal.code {
+        let advice = match rejection.code {
             INVALID_RECORD => "give each row one, with --key or -K",
             INVALID_TIMESTAMP => "correct the time, or raise that limit",
             _ => "shorten the row, or raise that limit",
         };
-        Ok(Some(format!("{}; {advice}", refusal.message)))
+        Ok(Some(format!("{}; {advice}", rejection.message)))
     }
 }

@@ -93,7 +93,7 @@ pub(super) fn encryption(endpoint: &Endpoint) -> Result<Encryption, &'static str
     files.ca.take_if(|path| path.as_os_str() == "system");
     let variable = std::env::var("PGSSLMODE").ok().filter(|mode| !mode.is_empty());
     match endpoint.parameter("sslmode").or(variable.as_deref()) {
-        // On a network, whoever can make TLS fail would get the password from the second attempt.
+        // On a network, an attacker who makes TLS fail would get the password from the second attempt.
         None | Some("prefer") if !has_files && is_loopback(&endpoint.host) => Ok(Encryption::Preferred),
         None | Some("prefer" | "require" | "verify-ca" | "verify-full") => Ok(Encryption::Required(files)),
         Some("disable") if has_files => Err("the URL names certificate files, but `sslmode` is disable"),

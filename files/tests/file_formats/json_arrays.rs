@@ -56,16 +56,16 @@ fn nan_is_named_as_the_cause_of_invalid_json() {
 proptest! {
     #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(7), failure_persistence: None, ..ProptestConfig::with_cases(200) })]
 
-    /// The reader accepts an array, also a damaged one, exactly if `serde_json` does.
+    /// The reader accepts an array, also a corrupt one, exactly if `serde_json` does.
     #[test]
     fn an_array_is_read_as_serde_json_reads_it(
         texts in prop::collection::vec("[\\]\\[{},\"\\\\\n é]{0,6}", 1..4),
         is_pretty: bool,
-        damage in prop::option::of((any::<prop::sample::Index>(), "[\\]\\[{},\" ]?", any::<bool>())),
+        corruption in prop::option::of((any::<prop::sample::Index>(), "[\\]\\[{},\" ]?", any::<bool>())),
     ) {
         let rows = Value::from_iter(texts.iter().map(|text| json!({"a": text, "b": [{"c": text}]})));
         let mut bytes = if is_pretty { format!("{rows:#}") } else { rows.to_string() }.into_bytes();
-        if let Some((place, replacement, is_cut)) = damage {
+        if let Some((place, replacement, is_cut)) = corruption {
             let at = 6 + place.index(bytes.len() - 6);
             let end = if is_cut { bytes.len() } else { at + 1 };
             bytes.splice(at..end, replacement.bytes());

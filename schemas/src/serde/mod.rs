@@ -486,7 +486,7 @@ fn none_if_not_found(lookup: Result<Registered, RegistryError>) -> Result<Option
     }
 }
 
-/// Maps every lasting refusal to `None`, for a lookup that a registry may not support or permit.
+/// Maps every lasting rejection to `None`, for a lookup that a registry may not support or permit.
 fn none_if_refused<T>(lookup: Result<T, RegistryError>) -> Result<Option<T>, SerdeError> {
     match lookup {
         Err(error) if error.is_temporary() => Err(unavailable(error)),

@@ -84,7 +84,7 @@ impl Directory {
         };
         create_private_dir(&path).map_err(denied)?;
         #[cfg(unix)]
-        super::privacy::make_private(state_dir, &path, rustix::process::geteuid().as_raw())?;
+        super::privacy::make_private(state_dir, &path, super::privacy::current_user().map_err(denied)?)?;
         let lock = open_private(&path.join(LOCK_FILE)).map_err(denied)?;
         match lock.try_lock() {
             Ok(()) => Ok(Self { path, lock }),

@@ -1,5 +1,7 @@
 //! Keeps other users out of an application's directory that existed before it was opened.
-use std::fs::{self, Permissions};
+use std::fs::{self, File, Permissions};
+use std::io;
+use std::os::fd::OwnedFd;
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::Path;
 
@@ -9,6 +11,11 @@ const ROOT: u32 = 0;
 const GROUP_ACCESS: u32 = 0o070;
 const OTHERS_ACCESS: u32 = 0o007;
 const OTHERS_WRITE: u32 = 0o002;
+
+/// The standard library has no `geteuid`, but a new pipe belongs to the user of the process.
+pub(super) fn current_user() -> io::Result<u32> {
+    Ok(File::from(OwnedFd::from(io::pipe()?.0)).metadata()?.uid())
+}
 
 /// Makes `application`, which is in `state_dir`, accessible only to `user`. That covers the task directories in it.
 pub(super) fn make_private(state_dir: &Path, application: &Path, user: u32) -> Result<()> {
@@ -59,7 +66,7 @@ mod tests {
         fs::set_permissions(&root, Permissions::from_mode(0o755)).unwrap();
         make_private(&state_dir, &application, owner + 1).unwrap();
         fs::set_permissions(&root, Permissions::from_mode(0o1777)).unwrap();
-        make_private(&state_dir, &application, owner).unwrap();
+        make_private(&state_dir, &application, current_user().unwrap()).unwrap();
         let error = make_private(&state_dir, &application, owner + 1)
             .unwrap_err()
             .to_string();
