@@ -73,10 +73,10 @@ impl CallPlace {
 impl TaskGraph {
     pub fn call_place(&self) -> &Arc<CallPlace> {
         let cx = &self.context;
-        cx.place.task.get_or_init(|| {
+        cx.timer.place.task.get_or_init(|| {
             let topics = self.entries.iter().map(|entry| entry.topic.to_string());
             (cx.task_id().to_owned(), cx.task_partition(), topics.collect())
         });
-        &cx.place
+        &cx.timer.place
     }
 }

@@ -10,11 +10,15 @@ use std::{
     time::Duration,
 };
 
-use super::{TaskContext, call_place::address_of};
+use super::{
+    TaskContext,
+    call_place::{CallPlace, address_of},
+};
 
 #[derive(Default)]
 pub(super) struct CallTimer {
     pub(super) clock_ms: OnceCell<Arc<AtomicU64>>,
+    pub(super) place: Arc<CallPlace>,
     longest_ms: Cell<u64>,
     location: RefCell<Option<String>>,
 }
@@ -56,7 +60,7 @@ impl<'a> TimedCall<'a> {
     #[inline]
     pub(super) fn start(cx: &'a TaskContext, node: &'a Arc<str>) -> Self {
         let start_ms = cx.timer.now_ms();
-        let outer_operator = cx.place.replace_operator(address_of(node));
+        let outer_operator = cx.timer.place.replace_operator(address_of(node));
         Self {
             cx,
             node,
@@ -69,7 +73,7 @@ impl<'a> TimedCall<'a> {
 impl Drop for TimedCall<'_> {
     #[inline]
     fn drop(&mut self) {
-        self.cx.place.replace_operator(self.outer_operator);
+        self.cx.timer.place.replace_operator(self.outer_operator);
         if self.cx.timer.now_ms() != self.start_ms {
             self.cx.timer.record_call(self.cx, self.node, self.start_ms);
         }

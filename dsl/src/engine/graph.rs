@@ -91,7 +91,7 @@ impl TaskGraph {
         let entry = self.entry(source)?;
         let record = entry.with_topic(record);
         let extract = || entry.extract_timestamp(&self.context, &record, partition_time);
-        self.context.place.at_record(source, record.offset, extract)
+        self.context.timer.place.at_record(source, record.offset, extract)
     }
     /// Announces upcoming records to a source's operators, so that stores can prefetch rows. Returns `false` if no
     /// operator uses this hint.
@@ -115,7 +115,7 @@ impl TaskGraph {
         self.flush_on_source_change(source)?;
         let matched_topic = record.topic.map(Rc::from);
         let enter = || self.enter(entry, matched_topic, &entry.with_topic(&record), timestamp);
-        self.context.place.at_record(source, record.offset, enter)
+        self.context.timer.place.at_record(source, record.offset, enter)
     }
     /// Combines [`extract_timestamp`](Self::extract_timestamp) and [`process`](Self::process), and returns the
     /// timestamp.
@@ -130,7 +130,7 @@ impl TaskGraph {
         self.flush_on_source_change(source)?;
         let matched_topic = record.topic.map(Rc::from);
         record.topic = record.topic.or(Some(&entry.topic));
-        self.context.place.at_record(source, record.offset, || {
+        self.context.timer.place.at_record(source, record.offset, || {
             let timestamp = entry.extract_timestamp(&self.context, record, partition_time)?;
             self.enter(entry, matched_topic, record, timestamp)?;
             Ok(timestamp)

@@ -15,10 +15,13 @@ pub(super) fn build(builder: &mut Builder) -> Result<Topology, BuildError> {
     let mut writer = TopologyWriter {
         config: builder.config.clone(),
         event_time: builder.event_time,
-        created_at: builder.created_at,
         hazards: builder.hazards.clone(),
         accepted: builder.accepted.clone(),
-        sites: [("event_time".into(), builder.event_time_site)].into(),
+        sites: [
+            ("event_time".into(), builder.event_time_site),
+            (super::call_site::BUILDER.into(), builder.created_at),
+        ]
+        .into(),
         history: builder.history.clone(),
         sort_bounds: builder.sort_bounds.clone(),
         written_by: builder.written_by.clone(),

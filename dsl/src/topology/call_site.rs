@@ -6,6 +6,9 @@ use std::{panic::Location, path::Path, sync::Arc};
 use super::{Violation, ViolationKind};
 use crate::engine::call_place::{CallPlace, address_of};
 
+/// The key of the builder among the sites of the nodes. No node can have this name.
+pub(super) const BUILDER: &str = "#builder";
+
 /// A source location outside this crate, if one is known.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct CallSite(Option<&'static Location<'static>>);
@@ -42,7 +45,8 @@ impl CallSite {
 impl super::TopologyPlan<'_> {
     /// Appends the line that has created the topology's builder.
     pub fn with_builder_location(self, text: String) -> String {
-        self.0.inner.created_at.append_location(text)
+        let site = self.0.inner.sites.get(BUILDER).copied().unwrap_or_default();
+        site.append_location(text)
     }
 
     /// Says in which operator and at which record a task calls a function of the topology, if it does so now.
@@ -53,7 +57,13 @@ impl super::TopologyPlan<'_> {
             let by_store = || data.nodes.iter().find(|node| node.stores.iter().any(is_called));
             let node = data.nodes.iter().find(|node| is_called(&node.name)).or_else(by_store)?;
             let site = data.sites.get(&node.name).copied().unwrap_or_default();
-            Some(site.append_location(node.name.to_string()))
+            let has_serdes = !node.source_topics().is_empty() || node.sink_topic().is_some();
+            let hint = if has_serdes {
+                ", whose serde may be waiting for a schema registry"
+            } else {
+                ""
+            };
+            Some(site.append_location(node.name.to_string()) + hint)
         })
     }
 }

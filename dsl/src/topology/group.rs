@@ -56,7 +56,6 @@ pub(super) fn topology(mut writer: TopologyWriter, checked: Checked) -> Topology
             description,
             fingerprint,
             event_time: writer.event_time,
-            created_at: writer.created_at,
             sites: writer.sites,
             wrapper: writer.wrapper,
         }),

@@ -138,9 +138,7 @@ pub(crate) struct TopologyData {
     pub(crate) description: String,
     pub(crate) fingerprint: u64,
     pub(crate) event_time: EventTime,
-    /// The call that has created the builder.
-    pub(crate) created_at: CallSite,
-    /// The call that has added each node.
+    /// The call that has added each node, and the one that has created the builder.
     pub(crate) sites: HashMap<Arc<str>, CallSite>,
     pub(crate) analysis: Analysis,
     /// The sources of the repartition topics that feed only counts.

@@ -62,7 +62,6 @@ pub(crate) struct TopologyWriter {
     pub(crate) request_plan: crate::engine::requests::RequestPlan,
     pub(crate) config: TopologyConfig,
     pub(crate) event_time: super::EventTime,
-    pub(crate) created_at: super::CallSite,
     pub(crate) history: super::HistoryPlan,
     pub(crate) sort_bounds: super::SortBounds,
     pub(crate) written_by: super::WrittenBy,

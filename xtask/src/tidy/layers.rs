@@ -33,7 +33,7 @@ const LAYER_ORDERS: [(&str, &str); 7] = [
     ),
     (
         "src/runtime/startup/",
-        "tests apply plan inspect moves history facts version session state_dir",
+        "tests apply plan required_topics inspect moves history facts version session state_dir",
     ),
 ];
 /// Exceptions for re-exports that keep an old public path after the item has moved to a higher layer. Each entry is
