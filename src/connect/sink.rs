@@ -7,7 +7,7 @@ use crate::dsl::prelude::async_trait;
 #[async_trait]
 pub trait Sink: Send + Sync + 'static {
     /// Names the system and the target for logs and the web UI, without credentials. If this differs from the text of the
-    /// sink's last run, a target without an offset counts as empty. So include whatever selects the target, such as a table or a key prefix.
+    /// sink's last run, the target counts as empty. So include whatever selects the target, such as a table or a key prefix.
     fn describe(&self) -> String;
 
     /// Whether the target keeps only the last value of each key, as a table does. The sink then fills an empty target

@@ -4,7 +4,7 @@
 //! offset, or from the offset stored in the target. It collects the next batch while one is written, and commits only
 //! written records. After a failure it repeats all these steps, and buffers no records until the target is available.
 //!
-//! A target without an offset lacks what the sink has published if it has stored one before, or if it is another target.
+//! A target lacks what the sink has published if it has lost its stored offset, or if it has another description.
 
 use std::{sync::Arc, time::Duration};
 
@@ -84,8 +84,8 @@ pub(super) struct SinkWorker {
     /// The offset of the last record that the production handler failed, and when it did.
     last_failed: Option<(i64, Duration)>,
     offset: Option<SinkOffset>,
-    /// Whether `offset` was committed for another target. It is not committed again until this target has been checked,
-    /// because that would erase the evidence.
+    /// Whether the group's offset was committed for another target. Nothing is committed until the first write has replaced
+    /// any offset in this one, because a commit erases the evidence.
     has_new_target: bool,
     first_group: Option<String>,
     /// The offset that was last sent in a commit request. `None` if that request failed.
@@ -206,12 +206,10 @@ impl SinkWorker {
             self.flow.durable.clear();
         }
         let log = self.fetch_bounds(cx)?;
-        let implies_records = |offset: &SinkOffset| offset.is_stored || self.has_new_target;
-        if stored.is_none() && self.offset.as_ref().is_some_and(implies_records) {
+        // An offset is stored under the sink's name, so another table on the same server finds that of the previous one.
+        let stored = stored.filter(|_| !self.has_new_target);
+        if self.has_new_target || (stored.is_none() && self.offset.as_ref().is_some_and(|offset| offset.is_stored)) {
             self.start_over().map_err(Failure::Fatal)?;
-        }
-        if std::mem::take(&mut self.has_new_target) {
-            self.committed = None;
         }
         let offset = SinkOffset::resume(self.offset.as_ref(), stored, &topic_id, log).map_err(Failure::Fatal)?;
         let consumer = cx.consumer().map_err(Failure::Fatal)?;
@@ -269,7 +267,7 @@ impl SinkWorker {
         let reply = (pipeline.writer.poll()).map_err(|error| adapter_failure(error, ErrorKind::Production))?;
         let (written, failure) = match reply {
             Some(FromWriter::Written(records, is_stored)) => {
-                offset.is_stored = is_stored;
+                (offset.is_stored, self.has_new_target) = (is_stored, false);
                 fail_point("sink-written");
                 self.flow.on_written(&records, offset);
                 (records.len(), None)
@@ -338,7 +336,7 @@ impl SinkWorker {
                 // Start collecting the next batch now, because the worker may not be woken before the write ends.
                 pipeline.fetch(cx, &self.partition)?;
             } else if end.is_some_and(|end| end <= offset.next) {
-                self.retry.failures = 0;
+                (self.retry.failures, self.has_new_target) = (0, false);
                 self.status.advance(now, |_| {});
             }
         }

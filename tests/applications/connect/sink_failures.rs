@@ -131,14 +131,15 @@ async fn a_sink_pauses_at_any_other_replaced_target_until_the_gap_is_accepted() 
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_target_that_has_moved_with_its_offsets_continues() {
+async fn another_table_is_filled_once_although_its_server_has_the_offset() {
     let (env, target) = (TestEnv::new(), Target::with_offsets());
-    for (n, address) in ["", " elsewhere"].into_iter().enumerate() {
+    target.lock().keeps_last_value = true;
+    for (n, address) in ["", " elsewhere", " elsewhere"].into_iter().enumerate() {
         target.lock().address = address;
         env.write([n]);
         env.run(env.app("a").sink("out", target.clone())).await;
     }
-    assert_eq!(target.numbers(), up_to(2));
+    assert_eq!(target.numbers(), [0, 0, 1, 2]);
 }
 
 struct CountAndFail(AtomicUsize);
