@@ -204,6 +204,9 @@ pub(crate) struct ReplayOptions {
     /// Also replay records whose effects are unknown: dead letters from earlier versions or Kafka Streams.
     #[arg(long)]
     pub(crate) include_unknown: bool,
+    /// Also replay records that are older than the retention of their topic, which can delete them at once.
+    #[arg(long)]
+    pub(crate) accept_expired: bool,
     /// Also replay records that already changed state or output, repeating their effects; implies --include-unknown.
     #[arg(long)]
     pub(crate) force: bool,

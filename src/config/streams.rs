@@ -466,8 +466,8 @@ impl StreamsConfig {
     /// Accepts that Kafka may delete results in this output topic as soon as they are written. `"*"` stands for all outputs.
     /// Each call adds a topic. Default: none.
     ///
-    /// A result has its event time as its timestamp. The instance stops before it writes one if both that time and its task's
-    /// stream time are older than the topic's `retention.ms`, as in a back-fill. A retention that cannot be read counts as a week.
+    /// A result has its event time as its timestamp. The instance stops instead of committing a back-fill whose results are
+    /// older than the topic's `retention.ms`. A retention that cannot be read counts as a week.
     pub fn accept_expired_results(mut self, topic: impl Into<String>) -> Self {
         self.expiring_outputs.push(topic.into());
         self

@@ -2,6 +2,7 @@
 //!
 //! The letters that have been replayed are recorded in a *ledger* for each partition, which is stored as the committed
 //! offset of a consumer group (see `ledger.rs`).
+use millstream::internal::cluster::TopicRules;
 use std::collections::BTreeMap;
 
 use millstream::cluster::{Cluster, OffsetToCommit, TopicPartition};
@@ -15,11 +16,12 @@ use super::{
     writer::Writer,
 };
 use crate::{
-    admin::ClusterAdmin,
+    admin::{CLIENT_ID, ClusterAdmin, REQUEST_TIMEOUT},
     arguments::Filter,
     arguments::ReplayOptions,
     escape::escape,
     failure::{Exit, Failure, Result},
+    moment::now_ms,
     terminal::Terminal,
 };
 
@@ -56,6 +58,11 @@ pub(super) fn run(
     // Read the ledgers again, because another replay may have been running until the writer fenced it.
     let ledgers = fetch_ledgers(&mut admin, &id, &ranges)?;
     let mut replay = Replay {
+        kept_since: match options.accept_expired {
+            true => BTreeMap::new(),
+            false => retention_starts(cluster, plan.topics.keys())?,
+        },
+        expired: 0,
         records: SourceRecords::new(&entries, &ledgers, options),
         ledgers,
         topics: &plan.topics,
@@ -83,10 +90,30 @@ pub(super) fn run(
             format!("the replay stopped after {written} letters; run it again for the others, none is written twice");
         return Err(failure.during(&what));
     }
+    let expired = replay.expired;
     terminal.print(
         || format!("written: {written}; left, because brokers reject them or there are too many gaps: {not_sent}\n"),
-        || json!({"written": written, "left": not_sent}),
-    )
+        || json!({"written": written, "left": not_sent + expired}),
+    )?;
+    let message = format!(
+        "{expired} letters were left, because their records are older than the retention of their topic, which could delete \
+         them at once; raise retention.ms, grant DESCRIBE_CONFIGS if it is over a week, or pass --accept-expired"
+    );
+    (expired == 0).then_some(()).ok_or(Failure::new(Exit::Refused, message))
+}
+
+/// Returns the oldest timestamp that each topic with a retention keeps.
+fn retention_starts<'a>(
+    cluster: &dyn Cluster,
+    topics: impl Iterator<Item = &'a String>,
+) -> Result<BTreeMap<String, i64>> {
+    let (mut admin, mut starts) = (cluster.admin(CLIENT_ID)?, BTreeMap::new());
+    for topic in topics {
+        let rules = TopicRules::read(admin.as_mut(), topic, REQUEST_TIMEOUT)?;
+        let retention_ms = rules.map_or(Some(TopicRules::DEFAULT_RETENTION_MS), |rules| rules.retention_ms);
+        starts.extend(retention_ms.map(|ms| (topic.clone(), now_ms().saturating_sub(ms))));
+    }
+    Ok(starts)
 }
 
 fn fetch_ledgers(admin: &mut ClusterAdmin, group: &str, ranges: &OffsetRanges) -> Result<Ledgers> {
@@ -115,6 +142,9 @@ struct Replay<'a> {
     ledgers: Ledgers,
     records: SourceRecords,
     topics: &'a BTreeMap<String, i32>,
+    kept_since: BTreeMap<String, i64>,
+    /// The number of letters whose records their topic would not keep.
+    expired: u64,
     filter: &'a Filter,
     /// For each partition, the offset after the last letter that was examined. The offsets between two letters, such as
     /// transaction markers, are recorded as replayed together with the second letter.
@@ -159,6 +189,10 @@ impl Replay<'_> {
         let Some(partitions) = self.topics.get(&source.topic) else {
             return Ok(());
         };
+        if (self.kept_since.get(&source.topic)).is_some_and(|since| letter.timestamp < *since) {
+            self.expired += 1;
+            return Ok(());
+        }
         let Some(ledger) = ledger.with_range(first, end) else {
             self.not_sent += 1;
             return Ok(());

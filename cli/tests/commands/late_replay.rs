@@ -2,9 +2,12 @@
 
 use std::time::UNIX_EPOCH;
 
-use millstream::{cluster::StartOffset, prelude::*};
+use millstream::{
+    cluster::{Cluster, StartOffset},
+    prelude::*,
+};
 
-use crate::support::{run_with_dead_letters, succeed};
+use crate::support::{command, run_with_dead_letters, succeed};
 
 const MINUTE_MS: i64 = 60_000;
 
@@ -100,4 +103,42 @@ async fn a_replayed_record_that_is_late_becomes_a_dead_letter_again() {
         let again = replay(&cluster);
         assert!(again.contains(report), "{again}");
     }
+}
+
+#[tokio::test]
+async fn a_record_that_its_topic_would_not_keep_is_replayed_only_with_a_flag() {
+    let cluster = cluster(("retention.ms", "-1"), &[(Some("a"), "7 ", minutes_ago(120))]);
+    sum_amounts(&cluster, false, false).await;
+    let (mut admin, one_hour) = (
+        cluster.admin("test").unwrap(),
+        ("retention.ms".to_owned(), "3600000".to_owned()),
+    );
+    admin.set_topic_configs("in", &[one_hour], seconds(1)).unwrap();
+    let (outcome, _) = command(&cluster, &["dead-letters", "replay", "failed", "--yes"]);
+    assert!(outcome.unwrap_err().to_string().contains("--accept-expired"));
+    assert_eq!(values(&cluster, "in").len(), 1);
+    succeed(
+        &cluster,
+        &["dead-letters", "replay", "failed", "--yes", "--accept-expired"],
+    );
+    assert_eq!(values(&cluster, "in").len(), 2);
+}
+
+#[tokio::test]
+async fn a_replayed_record_that_deduplicate_forwards_leaves_no_letter() {
+    let records = [(Some("a"), "7 ", minutes_ago(30)), (Some("a"), "1", minutes_ago(0))];
+    let cluster = cluster(("retention.ms", "-1"), &records);
+    for is_corrected in [false, true] {
+        let builder = StreamsBuilder::exact();
+        let parse = move |text: &String| (if is_corrected { text.trim() } else { text }).parse::<i64>();
+        let amounts = builder.stream::<String, String>("in").try_map_values(parse);
+        let distinct = amounts.deduplicate(|_, amount| *amount, minutes(1));
+        distinct.map_values(i64::to_string).to("out");
+        run_with_dead_letters(KafkaStreams::builder("shop"), &cluster, builder.build().unwrap()).await;
+        replay(&cluster);
+    }
+    assert_eq!(
+        [values(&cluster, "out"), values(&cluster, "failed")],
+        [&["1", "7"][..], &["7 "]]
+    );
 }

@@ -35,8 +35,8 @@ pub struct OutgoingRecord<'a> {
     pub value: Option<&'a [u8]>,
     /// Milliseconds since the epoch.
     pub timestamp: i64,
-    /// The stream time of the task, which tells a back-fill from a late record.
-    pub stream_time: i64,
+    /// How far the task is, which tells a back-fill from a late record.
+    pub progress: Progress,
     /// Headers.
     pub headers: &'a Headers,
 }
@@ -90,6 +90,15 @@ impl Collector for NoOutput {
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
 pub struct CollectorError(pub Box<dyn std::error::Error + Send + Sync>);
+
+/// The position of a task when it writes a record.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Progress {
+    /// The highest event time that the task has reached.
+    pub time: i64,
+    /// The offset of the input record, or -1.
+    pub offset: i64,
+}
 
 /// A write error that affects only one record.
 #[derive(Debug, thiserror::Error)]

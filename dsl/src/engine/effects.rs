@@ -37,7 +37,7 @@ impl DeadLetter {
             key: source.key.as_deref(),
             value: source.value.as_deref(),
             timestamp: self.timestamp,
-            stream_time: self.timestamp,
+            progress: Default::default(),
             headers: &self.headers,
         };
         dead_letter::send(collector, letter)
@@ -52,6 +52,8 @@ pub(crate) struct Effects {
     /// False in a punctuation, and for updates that leave a cache or a buffer.
     pub(super) in_source_record: Cell<bool>,
     has_effects: Cell<bool>,
+    /// Set when an operator drops a record as late. Some only count it as late, and forward it.
+    pub(super) has_dropped_late: Cell<bool>,
     pending_dead_letters: RefCell<Vec<DeadLetter>>,
 }
 

@@ -173,10 +173,9 @@ impl TaskGraph {
         headers: &Headers,
     ) -> ProcessResult {
         let (cx, original) = (&self.context, headers.clone());
-        let late = || cx.dropped().of(super::DropReason::Late);
-        let before = late();
+        cx.effects.has_dropped_late.set(false);
         entry.port.process(cx, record, timestamp, headers)?;
-        if late() == before {
+        if !cx.effects.has_dropped_late.get() {
             return Ok(());
         }
         let message = "the replayed record was dropped as late; before another replay, raise the grace period, the retention or \

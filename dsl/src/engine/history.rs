@@ -71,6 +71,7 @@ impl SourceWrapper for AfterHistory {
             return Ok(());
         }
         cx.count_dropped_as(DropReason::Late);
+        cx.effects.has_dropped_late.set(true);
         if let Some(count) = self.late_warning_throttle.borrow_mut().add(cx.wall_clock_ms()) {
             tracing::warn!(
                 topic = raw.topic,

@@ -89,9 +89,19 @@ impl PollState {
 }
 
 impl TaskContext {
+    /// Returns how far the task has come. Unlike the stream time, this is not set back for work that was due earlier.
+    #[inline]
+    pub(crate) fn progress(&self) -> super::collector::Progress {
+        super::collector::Progress {
+            time: self.stream_time().max(self.time.reached.get()),
+            offset: self.offset(),
+        }
+    }
+
     /// Runs `f` at an earlier stream time.
     pub(crate) fn at_stream_time<T>(&self, time: i64, f: impl FnOnce() -> T) -> T {
         let current = self.stream_time();
+        self.time.reached.update(|reached| reached.max(current));
         self.rewind_stream_time(time);
         let result = f();
         self.rewind_stream_time(current);

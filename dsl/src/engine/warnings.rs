@@ -123,7 +123,16 @@ impl TaskContext {
     /// Counts a record that `operator` dropped, and warns about it.
     #[cold]
     pub(crate) fn drop_record(&self, operator: &Arc<str>, reason: DropReason) {
+        if reason == DropReason::Late {
+            self.effects.has_dropped_late.set(true);
+        }
         self.warn_of_drop((operator, reason), drop_advice(reason), None);
+    }
+
+    /// Like [`drop_record`](Self::drop_record), for a late record that the operator still forwards.
+    #[cold]
+    pub(crate) fn count_late_record(&self, operator: &Arc<str>) {
+        self.warn_of_drop((operator, DropReason::Late), drop_advice(DropReason::Late), None);
     }
 
     /// Like [`drop_record`](Self::drop_record), for a record that a handler has skipped.

@@ -102,7 +102,7 @@ impl Output {
             false => None,
         };
         self.private_headers.iter().for_each(|name| headers.remove(name));
-        if let Some(problem) = dynamic_topic.as_deref().and_then(name_problem) {
+        if let Some(problem) = dynamic_topic.as_deref().and_then(topic_problem) {
             return self.invalid_topic(cx, &problem, timestamp, headers);
         }
         let topic = dynamic_topic.as_deref().unwrap_or(&self.topic);
@@ -136,7 +136,7 @@ impl Output {
             key,
             value,
             timestamp,
-            stream_time: cx.stream_time(),
+            progress: cx.progress(),
             headers,
         };
         match self.has_partitioner || self.names_destination {
@@ -169,7 +169,7 @@ impl Output {
             key: raw.key,
             value: raw.value,
             timestamp: raw.timestamp,
-            stream_time: cx.stream_time(),
+            progress: cx.progress(),
             headers,
         };
         self.send_to(cx, name, &record, destination.partitions.as_deref())
@@ -207,7 +207,7 @@ impl Output {
     /// The name is left out of the error, because it may be any part of the record.
     #[cold]
     fn invalid_topic(&self, cx: &TaskContext, problem: &str, timestamp: i64, headers: &Headers) -> ProcessResult {
-        let message = format!("the topic that was chosen for the record cannot exist: {problem}");
+        let message = format!("the topic that was chosen for the record cannot be written: {problem}");
         let mut error = ProcessError::new(ProcessErrorKind::Production, &self.name, message);
         error.handler_state = HandlerState::Handled;
         cx.production_failed(error, timestamp, headers)
@@ -343,4 +343,10 @@ impl Output {
         }
         Err(error)
     }
+}
+
+/// Returns why no producer can write to a topic of this name.
+fn topic_problem(name: &str) -> Option<String> {
+    let is_internal = ["__consumer_offsets", "__transaction_state", "__share_group_state"].contains(&name);
+    name_problem(name).or_else(|| is_internal.then(|| "it belongs to the brokers".to_owned()))
 }

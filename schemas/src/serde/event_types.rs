@@ -145,5 +145,7 @@ fn is_event_type(name: &str, subjects: &[String], topic: &str) -> bool {
             .strip_suffix(name)
             .is_some_and(|rest| rest.is_empty() || rest.ends_with('-'))
     };
-    !has("value") && (has(name) || (!subjects.is_empty() && subjects.iter().all(is_record_name)))
+    // The same schema may also be the only type of another topic.
+    let is_own_subject = subjects.iter().any(|subject| subject == name);
+    !has("value") && (has(name) || is_own_subject || (!subjects.is_empty() && subjects.iter().all(is_record_name)))
 }

@@ -97,7 +97,8 @@ fn another_name_is_read_only_where_it_may_be_a_renamed_type() -> Outcome {
     for (subjects, is_read) in [
         (&["events-value"][..], true),
         (&["events-value", "events-shop.Created"], true),
-        (&["mirrored-value", "shop.Created"], true),
+        (&["mirrored-value"], true),
+        (&["mirrored-value", "shop.Created"], false),
         (&["shop.Created"], false),
         (
             &[

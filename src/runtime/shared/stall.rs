@@ -195,7 +195,9 @@ impl ThreadProgress {
 
     pub(crate) fn stall(&self, now: Duration, commit_interval: Duration) -> Option<Stall> {
         let lasting = now.saturating_sub(Duration::from_millis(self.clean_ms.load(Relaxed)));
-        let waits_for = || match self.is_stuck(now, commit_interval) {
+        // A thread can block some time after its last commit, so it need not be stuck yet.
+        let responded = Duration::from_millis(self.responded_ms.load(Relaxed));
+        let waits_for = || match now.saturating_sub(responded) > STALL_THRESHOLD / 2 {
             true => USER_CODE,
             false => *self.waits_for.lock().unwrap_or_else(PoisonError::into_inner),
         };

@@ -18,7 +18,10 @@ const PROPAGATION_TIMEOUT: Duration = Duration::from_secs(3);
 pub(super) async fn await_dead_letter_topics(session: &mut Session<'_>, topics: &[String]) -> AttemptResult {
     let mut since = None;
     loop {
-        let missing = session.admin.auto_create_topics(topics, REQUEST_TIMEOUT)?;
+        let mut missing = session.admin.auto_create_topics(topics, REQUEST_TIMEOUT)?;
+        if missing.is_empty() {
+            missing = session.admin.unwritable_topics(topics, REQUEST_TIMEOUT)?;
+        }
         if missing.is_empty() {
             return Ok(());
         }

@@ -62,6 +62,49 @@ async fn one_late_record_stops_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn many_old_records_after_a_current_one_are_a_backfill_unless_a_current_result_protects_them() {
+    for is_protected in [true, false] {
+        let site = site_with(&[&[0], &[30; 150][..]].concat());
+        let topology = exact(|b| {
+            let payments = b.stream::<String, i64>("payments");
+            payments.filter(move |_, age| is_protected || *age > 0).to("out");
+        });
+        let app = site.start(site.app(), topology).await.unwrap();
+        let error = app.finish(super::TIMEOUT).await.err().map(|error| error.to_string());
+        app.close(CloseOptions::default()).await.ok();
+        assert_eq!(
+            error.map(|error| error.contains("raise retention.ms")),
+            (!is_protected).then_some(true)
+        );
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_current_record_may_end_the_windows_and_timers_from_before_a_quiet_spell() {
+    let site = site_with(&[]);
+    let old = (0..150).map(|n| (n.to_string(), 1, now() - 8 * DAY));
+    site.write("payments", old.chain([(card(0), 1, now())]));
+    let topology = exact(|b| {
+        let payments = b.stream::<String, i64>("payments");
+        let windows = TimeWindows::of(minutes(1)).grace(seconds(0));
+        let counts = payments
+            .group_by_key()
+            .windowed_by(windows)
+            .emit(EmitStrategy::OnWindowClose)
+            .count();
+        let alerts = payments.process_keyed("due", |_: &mut bool, event, out| match event {
+            KeyedEvent::Record(_) => out.timer_in("due", minutes(1)),
+            _ => out.emit(1_i64),
+        });
+        counts.updates().to_keyed_by("out", |window| window.key.clone());
+        alerts.to("other");
+    });
+    configure(&site, "other", "retention.ms", "604800000");
+    site.run(topology).await.unwrap();
+    assert_eq!([site.output().len(), site.read("other").len()], [151, 151]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn an_unreadable_retention_counts_as_a_week() {
     for (age, is_refused) in [(6, false), (8, true)] {
         let site = site_with(&[age]);
@@ -89,7 +132,7 @@ async fn route(topic: &'static str, handlers: Handlers) -> (Site, Option<millstr
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_invalid_topic_name_is_an_error_of_its_record() {
-    for name in ["two words", ""] {
+    for name in ["two words", "", "__consumer_offsets"] {
         let (site, error) = route(name, skip_rejected(None)).await;
         assert_eq!(
             (site.output(), error.map(|error| error.to_string())),

@@ -13,6 +13,7 @@ use rustc_hash::FxHashMap;
 
 use super::{
     Stamper, Withholding, Written,
+    backfill::BackfillDetector,
     held_changes::{HeldRecords, ReleasedChanges},
     partitioner::{Sticky, partition_of},
     producer::{Output, ResolvedTopic, is_unwritable},
@@ -35,8 +36,8 @@ use crate::{
 /// A destination topic, resolved once per producer.
 pub(crate) struct TargetTopic {
     name: Arc<str>,
-    /// Whether it is a topic of the user, whose retention the application does not control.
-    is_output: bool,
+    /// Set for a topic of the user, whose retention the application does not control.
+    backfill: Option<BackfillDetector>,
     written: Option<Rc<Written>>,
     retention: Option<RetentionGuard>,
     /// The rank and the held records of a changelog. `None` if records for this topic are sent immediately.
@@ -57,7 +58,7 @@ impl TargetTopic {
     pub(crate) fn new(name: Arc<str>, task_partition: i32) -> Self {
         Self {
             name,
-            is_output: false,
+            backfill: None,
             written: None,
             retention: None,
             held: None,
@@ -195,7 +196,7 @@ impl TaskCollector {
         let cached_target = self.dynamic_topics.borrow().get(name).cloned();
         cached_target.unwrap_or_else(|| {
             let target = Rc::new(TargetTopic {
-                is_output: true,
+                backfill: Some(BackfillDetector::default()),
                 ..TargetTopic::new(name.into(), self.task.partition)
             });
             self.dynamic_topics.borrow_mut().insert(name.into(), target.clone());
@@ -242,12 +243,15 @@ impl TaskCollector {
         &self,
         (target, topic): (&TargetTopic, &ResolvedTopic),
         record: &ProducerRecord<'_>,
-        latest_time: i64,
+        result: &OutgoingRecord<'_>,
     ) -> Result<(), ClusterError> {
-        if self.wall_ms().saturating_sub(latest_time) > topic.usual.retention_ms && target.is_output {
-            // A record that the topic rejects is for the handler.
-            self.output.check_content(&target.name, &topic.usual, record)?;
-            self.output.check_retention(&target.name, latest_time)?;
+        if let Some(backfill) = &target.backfill {
+            let kept_since = self.wall_ms().saturating_sub(topic.usual.retention_ms);
+            if let Some(time) = backfill.expired_time(result, record.partition, kept_since) {
+                // A record that the topic rejects is for the handler.
+                self.output.check_content(&target.name, &topic.usual, record)?;
+                self.output.check_retention(&target.name, time)?;
+            }
         }
         self.output.check_and_send(&target.name, &topic.usual, record)
     }
@@ -289,7 +293,6 @@ impl Collector for TaskCollector {
                 timestamp: Some(record.timestamp),
                 headers: Some(record.headers).filter(|h| !h.is_empty()),
             };
-            let latest_time = record.timestamp.max(record.stream_time);
             // In a version, which is ordered, only the records of repartition topics have a stamp.
             match (&stamped, &mut *self.withholding.borrow_mut()) {
                 (None, Some(withholding)) if withholding.applies_to(&target.name, self.stamper.current()) => {
@@ -298,10 +301,10 @@ impl Collector for TaskCollector {
                     return withholding.send(self, self.task.partition, (&target.name, partition), &record);
                 }
                 (None, Some(withholding)) => {
-                    self.send_result((target, &topic), &outgoing, latest_time)?;
+                    self.send_result((target, &topic), &outgoing, &record)?;
                     withholding.keep_row(self, (&target.name, partition), &record)?;
                 }
-                _ => self.send_result((target, &topic), &outgoing, latest_time)?,
+                _ => self.send_result((target, &topic), &outgoing, &record)?,
             }
             if let Some((writer, _)) = &stamped {
                 writer.count_sent(self.stamper.current(), outgoing.payload_bytes());
@@ -370,7 +373,7 @@ impl TaskCollector {
             .filter(|subtopology| subtopology.id == self.task.subtopology);
         let sinks = subtopologies.clone().flat_map(|subtopology| &subtopology.sinks);
         for (target, topic) in self.sinks.iter_mut().zip(sinks) {
-            target.is_output = !matches!(topic, TopicRef::Internal(_));
+            target.backfill = (!matches!(topic, TopicRef::Internal(_))).then(BackfillDetector::default);
         }
         let stores: Vec<_> = subtopologies.flat_map(|subtopology| &subtopology.stores).collect();
         for (target, store) in self.changelogs.iter_mut().zip(&stores) {

@@ -236,8 +236,7 @@ impl KnownRules {
         })
     }
 
-    /// Fails if retention can delete a result, and all others of its task, at once. `time` is the later of the result's
-    /// timestamp and the task's stream time.
+    /// Fails if retention can delete the results of a back-fill that has reached `time` at once.
     pub(super) fn check_retention(
         &mut self,
         (name, now_ms): (&Arc<str>, i64),
@@ -331,9 +330,9 @@ fn expired(name: &str, settings: Settings, (time, now_ms): (i64, i64), retention
         Settings::Read(_) => (format!("the topic's retention.ms, {retention_ms}"), ""),
     };
     let message = format!(
-        "Kafka could delete this result at once, because it and its task's stream time, {time}, are {} ms old, which exceeds \
-         {limit}; {remedy}raise retention.ms of {name}, or set its message.timestamp.type=LogAppendTime, or accept the loss with \
-         the setting accept_expired_results={name}",
+        "Kafka could delete the results of this back-fill at once, because their time, {time}, is {} ms old, which exceeds \
+         {limit}; {remedy}raise retention.ms of {name}, or set its message.timestamp.type=LogAppendTime or, for a table, \
+         its cleanup.policy=compact, or accept the loss with the setting accept_expired_results={name}",
         now_ms.saturating_sub(time)
     );
     ClusterError::new(ErrorClass::Fatal, 0, message)

@@ -2,6 +2,7 @@
 //!
 //! Under at-least-once, changelog records are *held* in memory until the output that they caused is acknowledged.
 
+mod backfill;
 mod changelog_writer;
 mod collector;
 mod counts;

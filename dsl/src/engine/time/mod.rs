@@ -262,6 +262,8 @@ pub(crate) struct TaskTime {
     pub(crate) interrupted: Cell<bool>,
     /// The stream time, if the time hook has set it.
     advanced_stream_time: Cell<Option<i64>>,
+    /// The highest time that the task has reached, although it has run work at an earlier one.
+    pub(super) reached: Cell<i64>,
     /// Weak, because the clocks own the context.
     clocks: RefCell<Weak<Clocks>>,
 }

@@ -146,6 +146,10 @@ impl Clocks {
         let cx = &*self.context;
         node.operator.clock().advance(node.time_at(scheduled, stamp));
         cx.end_global_update();
+        // The end of the input is no time that the task has reached.
+        if limit.time() < Stamp::MAX.time() {
+            cx.time.reached.update(|reached| reached.max(limit.time()));
+        }
         cx.follow_stamp(stamp.time());
         if !is_injected("DueWorkKeepsLastStamp") {
             cx.collector().set_stamp((stamp, scheduled.lane));

@@ -4,7 +4,7 @@ use std::{rc::Rc, sync::Arc};
 use millstream_state::{Headers, internal::WindowStore};
 
 use crate::{
-    engine::{DropReason, NodeScope, ProcessError, TaskContext},
+    engine::{NodeScope, ProcessError, TaskContext},
     table::{faults, getter},
 };
 
@@ -65,7 +65,7 @@ impl SeenIds {
     /// Stores an ID that has no original, and counts its record as late if an original could have expired.
     pub(super) fn insert(&self, cx: &TaskContext, id: &[u8], value: &[u8], time: i64) -> Result<()> {
         if !self.put(cx, id, value, time)? {
-            cx.drop_record(&self.name, DropReason::Late);
+            cx.count_late_record(&self.name);
         } else if self.earliest(time) < self.store.readable_from(self.store.observed_time()) {
             cx.count_expired_lookup(&self.name);
         }

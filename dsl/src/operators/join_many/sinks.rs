@@ -80,7 +80,7 @@ impl Topic {
             key: key.as_deref(),
             value: Some(value),
             timestamp,
-            stream_time: cx.stream_time(),
+            progress: cx.progress(),
             headers: cx.no_headers(),
         });
         sent.map(|()| cx.effects.record_effect()).map_err(|e| self.error(e))

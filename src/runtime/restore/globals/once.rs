@@ -74,7 +74,7 @@ impl DeadLetter {
             key: self.key.as_deref(),
             value: self.value.as_deref(),
             timestamp: self.timestamp,
-            stream_time: self.timestamp,
+            progress: Default::default(),
             headers: &self.headers,
         }
     }
