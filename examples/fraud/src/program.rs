@@ -13,7 +13,7 @@ use super::summary::Summary;
 use super::{ALERTS, APPLICATION, CARD_PRESENTS, PAYMENTS, PROFILES, topology};
 use millstream_examples_common::BoxError;
 use millstream_examples_common::setup::{
-    CommonArguments, PARTITIONS, StateDir, connect, finish, require_exact_state, serve, start,
+    CommonArguments, StateDir, connect, create_lasting_topics, finish, require_exact_state, serve, start,
 };
 
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(180);
@@ -45,7 +45,7 @@ pub struct Arguments {
 /// Runs the application until all generated input is processed. If no input is generated, it runs until it is stopped.
 pub async fn run(arguments: &Arguments) -> Result<Summary, BoxError> {
     let cluster = connect(&arguments.common)?;
-    cluster.create_topics(&[PAYMENTS, PROFILES, CARD_PRESENTS, ALERTS], PARTITIONS)?;
+    create_lasting_topics(&*cluster, &[PAYMENTS, PROFILES, CARD_PRESENTS, ALERTS])?;
     let state = StateDir::of(&arguments.common)?;
     let begin = Instant::now();
     // Read only new alerts, because the topic may contain alerts from an earlier run on the same cluster.

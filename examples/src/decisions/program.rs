@@ -20,7 +20,8 @@ use super::{APPLICATION, CHARGEBACKS, CUSTOMERS, DECISIONS, PAYMENTS, authorizat
 use super::{AUTHORIZATIONS, REPLIES, RULE_CHANGES};
 use crate::BoxError;
 use crate::setup::{
-    CommonArguments, Extension, PARTITIONS, StateDir, connect, finish, require_exact_state, serve_with, start_with,
+    CommonArguments, Extension, StateDir, connect, create_lasting_topics, finish, require_exact_state, serve_with,
+    start_with,
 };
 
 /// Input is written in steps that cover this much event time. The program waits for the decisions after each step.
@@ -82,7 +83,7 @@ pub async fn run(arguments: &Arguments) -> Result<Quality, BoxError> {
         return super::versions::show(&common).await.map(|_| Quality::default());
     }
     let cluster = connect(&common)?;
-    cluster.create_topics(&[PAYMENTS, CUSTOMERS, CHARGEBACKS, DECISIONS], PARTITIONS)?;
+    create_lasting_topics(&*cluster, &[PAYMENTS, CUSTOMERS, CHARGEBACKS, DECISIONS])?;
     let state = StateDir::of(&common)?;
     let begin = Instant::now();
     let mut decisions = cluster.reader(DECISIONS, StringSerde, json::<Decision>(), StartOffset::Latest)?;

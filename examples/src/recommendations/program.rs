@@ -14,7 +14,8 @@ use super::topology::service;
 use super::{APPLICATION, CLICKS, Options, QUALITY, TRENDING, back_test};
 use crate::BoxError;
 use crate::setup::{
-    CommonArguments, Extension, PARTITIONS, StateDir, connect, finish, require_exact_state, serve, serve_with, start,
+    CommonArguments, Extension, StateDir, connect, create_lasting_topics, finish, require_exact_state, serve,
+    serve_with, start,
 };
 
 /// The timeout for processing one batch of generated clicks.
@@ -53,7 +54,7 @@ pub async fn run(arguments: &Arguments) -> Result<Quality, BoxError> {
         return run_on_file(path, arguments).await.map(|()| Quality::default());
     }
     let cluster = connect(&arguments.common)?;
-    cluster.create_topics(&[CLICKS, TRENDING, QUALITY], PARTITIONS)?;
+    create_lasting_topics(&*cluster, &[CLICKS, TRENDING, QUALITY])?;
     let state = StateDir::of(&arguments.common)?;
     let begin = Instant::now();
     let mut quality_reader = cluster.reader(QUALITY, StringSerde, json::<Quality>(), StartOffset::Latest)?;
@@ -108,7 +109,7 @@ async fn run_on_file(path: &Path, arguments: &Arguments) -> Result<(), BoxError>
         None => {}
     }
     let cluster = connect(common)?;
-    cluster.create_topics(&[CLICKS, TRENDING, QUALITY], PARTITIONS)?;
+    create_lasting_topics(&*cluster, &[CLICKS, TRENDING, QUALITY])?;
     require_exact_state(&*cluster, APPLICATION)?;
     let cut_over_ms = file.clicks.last().map_or(0, |(.., time)| time + 1);
     let topology = service(Consumed::topic(CLICKS).history_before(cut_over_ms), *options)?;

@@ -103,7 +103,8 @@ mod extended {
 
     #[test]
     fn three_instances_decide_each_payment_once() {
-        let server = KafkaServer::start(1).unwrap();
+        // This is Kafka's default, which the generated payments exceed.
+        let server = KafkaServer::start_with(&ServerConfig::new(1).property("log.retention.ms", 604_800_000)).unwrap();
         let common = ["card_decisions", "--exactly-once", "--threads", "1"];
         let generate_options = ["--generate", "--payments", "4000", "--cards", "1000"];
         let one = decisions::Arguments::parse_from(with_connection(&server, &[&common, &generate_options]));
