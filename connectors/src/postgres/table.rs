@@ -19,10 +19,11 @@ const COLUMNS_QUERY: &str = "SELECT attname::text, quote_ident(attname), format_
         AND (k.is_key OR attgenerated = '' AND attidentity <> 'a')
     ORDER BY k.is_key DESC, attnum";
 
-/// Returns a subquery for a text that changes with the columns and the primary key of the table that `parameter` names.
+/// Returns a subquery for a text that changes with the table that `parameter` names, its columns and its primary key.
 pub(super) fn fingerprint_sql(parameter: &str) -> String {
     format!(
-        "(SELECT concat(array_agg((attname, atttypid, atttypmod, attgenerated, attidentity)::text ORDER BY attnum),
+        "(SELECT concat(to_regclass({parameter})::oid,
+            array_agg((attname, atttypid, atttypmod, attgenerated, attidentity)::text ORDER BY attnum),
             (SELECT conkey FROM pg_constraint WHERE conrelid = to_regclass({parameter}) AND contype = 'p'))
         FROM pg_attribute WHERE attrelid = to_regclass({parameter}) AND attnum > 0)"
     )
@@ -64,6 +65,8 @@ impl Column {
 #[derive(PartialEq)]
 pub(super) struct Table {
     pub(super) quoted: String,
+    /// Tells the table from an earlier one with its name.
+    pub(super) oid: String,
     /// The quoted name of the table of offsets.
     pub(super) offsets: String,
     /// The columns, starting with those of the primary key.
@@ -77,7 +80,7 @@ impl Table {
     pub(super) async fn describe(connection: &Connection, name: &str) -> Result<Self, ConnectError> {
         let failed = |error| connection.classify(&error);
         let sql = format!(
-            "SELECT format('%I.%I', nspname, relname), format('%I.millstream_offsets', nspname), {}
+            "SELECT format('%I.%I', nspname, relname), format('%I.millstream_offsets', nspname), {}, c.oid::text
             FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace WHERE c.oid = to_regclass($1)",
             fingerprint_sql("$1")
         );
@@ -104,6 +107,7 @@ impl Table {
             quoted: table.try_get(0).map_err(failed)?,
             offsets: table.try_get(1).map_err(failed)?,
             fingerprint: table.try_get(2).map_err(failed)?,
+            oid: table.try_get(3).map_err(failed)?,
             columns,
             key_length,
         })

@@ -24,7 +24,7 @@ pub(super) struct Writer {
     /// Whether the table has needed the slower form of [`Table::upsert_sql`].
     completes_rows: bool,
     partition: SinkPartition,
-    /// The topic ID and the offset in the partition's row when this writer last saw it.
+    /// The [origin](Self::origin) and the offset in the partition's row when this writer last saw it.
     stored: Option<(String, i64)>,
 }
 
@@ -62,7 +62,16 @@ impl Writer {
     /// Describes the table again, and returns whether it has changed.
     async fn refresh_table(&mut self) -> Result<bool, ConnectError> {
         let table = describe(&self.connection, &self.sink).await?;
+        if table.oid != self.table.oid {
+            let message = format!("the table {} has been replaced", table.quoted);
+            return Err(ConnectError::unavailable(message));
+        }
         Ok(std::mem::replace(&mut self.table, table) != self.table)
+    }
+
+    /// Returns the text for the column `topic_id`. An offset holds only for one topic and one table.
+    fn origin(&self) -> String {
+        format!("{}@{}", self.partition.topic_id, self.table.oid)
     }
 
     fn upsert_statement(&self, columns: &[usize]) -> String {
@@ -87,7 +96,7 @@ impl Writer {
     /// Begins a transaction with a statement that contains the [offset statement](Self::offset_statement). Returns whether
     /// the offset has advanced.
     async fn begin(&self, sql: &str, rows: Option<&str>, next_offset: i64) -> Result<bool, ConnectError> {
-        let SinkPartition { name, topic_id, .. } = &self.partition;
+        let (name, origin) = (&self.partition.name, self.origin());
         let Table {
             quoted, fingerprint, ..
         } = &self.table;
@@ -95,8 +104,8 @@ impl Writer {
         let expected_id = self.stored.as_ref().map(|stored| stored.0.as_str());
         let parameters = [
             rows,
-            Some(name),
-            Some(topic_id),
+            Some(name.as_str()),
+            Some(&origin),
             Some(&next),
             expected_id,
             expected.as_deref(),
@@ -197,8 +206,9 @@ impl Writer {
 #[async_trait]
 impl SinkWriter for Writer {
     fn next_offset(&self) -> Option<i64> {
-        let (topic_id, offset) = self.stored.as_ref()?;
-        (*topic_id == self.partition.topic_id).then_some(*offset)
+        let (origin, offset) = self.stored.as_ref()?;
+        // Earlier releases stored only the topic ID.
+        (*origin == self.origin() || *origin == self.partition.topic_id).then_some(*offset)
     }
 
     async fn write(&mut self, records: &[SinkRecord]) -> Result<(), ConnectError> {
@@ -218,7 +228,7 @@ impl SinkWriter for Writer {
                 return Err(error);
             }
         }
-        self.stored = Some((self.partition.topic_id.clone(), last.offset + 1));
+        self.stored = Some((self.origin(), last.offset + 1));
         Ok(())
     }
 

@@ -109,6 +109,27 @@ async fn another_table_under_the_same_name_is_filled() {
     }
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_table_that_is_created_again_is_filled() {
+    let ((server, url), app) = (start("CREATE TABLE t (id text PRIMARY KEY)"), Application::new());
+    let start = || app.start(app.builder().sink(TOPIC, Postgres::table(&url, "t")));
+    let replace = || {
+        server
+            .sql("DROP TABLE t; CREATE TABLE t (id text PRIMARY KEY)")
+            .unwrap()
+    };
+    let rows = || server.sql("TABLE t ORDER BY id").unwrap();
+    app.write(&[("a", "{}")]);
+    app.run(app.builder().sink(TOPIC, Postgres::table(&url, "t"))).await;
+    replace();
+    let instance = start().await.unwrap();
+    app.publish(&instance, "b", "{}").await;
+    assert_eq!(rows(), "a\nb");
+    replace();
+    app.publish(&instance, "c", "{}").await;
+    assert_eq!(rows(), "a\nb\nc");
+}
+
 #[tokio::test]
 async fn an_offset_of_release_6b86b4da_continues() {
     let (server, url) = start(
@@ -118,8 +139,6 @@ async fn an_offset_of_release_6b86b4da_continues() {
     );
     let mut output = Output::open(&Postgres::table(&url, "t")).await;
     output.write(&[("a", Some("{}"))]).await.unwrap();
-    assert_eq!(
-        server.sql("TABLE t; TABLE millstream_offsets").unwrap(),
-        "a\napp-sink-0|topic|42"
-    );
+    let found = server.sql("TABLE t; SELECT name, next_offset FROM millstream_offsets");
+    assert_eq!(found.unwrap(), "a\napp-sink-0|42");
 }

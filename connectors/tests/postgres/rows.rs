@@ -92,9 +92,9 @@ async fn sql_in_names_keys_and_values_is_not_executed() {
     let records = [(key, Some(r#"{"x\" = $1":"'; --"}"#)), ("' OR true --", None)];
     output.write(&records).await.unwrap();
     let found = server.sql(&format!(
-        r#"TABLE t; TABLE {table}; TABLE "my schema".millstream_offsets"#
+        r#"TABLE t; TABLE {table}; SELECT name, next_offset FROM "my schema".millstream_offsets"#
     ));
-    assert_eq!(found.unwrap(), format!("{key}|'; --\napp-sink-0|topic|2"));
+    assert_eq!(found.unwrap(), format!("{key}|'; --\napp-sink-0|2"));
     assert_eq!(
         Postgres::table(&url, "t; DROP TABLE t")
             .check()

@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use super::{
     position::Position,
-    sink_offset::{SinkOffset, topic_id},
+    sink_offset::{SinkOffset, is_of_another_target, topic_id},
 };
 use crate::{
     cluster::{
@@ -21,7 +21,7 @@ use crate::{
             retry::{AttemptResult, Failure, pending},
             wake::{Park, ThreadWaker},
         },
-        shared::connectors::Connectors,
+        shared::connectors::{Connectors, SinkPlan},
     },
 };
 
@@ -137,7 +137,7 @@ impl CatchUp {
                 .topic_ids(std::slice::from_ref(topic), REQUEST_TIMEOUT)?
                 .pop();
             let id = topic_id(id.flatten(), topic);
-            let committed = self.fetch_committed(&sink.group, own().map(|(p, _)| p.clone()).collect())?;
+            let committed = self.fetch_committed(sink, own().map(|(p, _)| p.clone()).collect())?;
             for (partition, (_, end)) in own() {
                 if !committed
                     .get(partition)
@@ -165,15 +165,17 @@ impl CatchUp {
         Ok(self.ends.clone().unwrap_or_default())
     }
 
+    /// Omits the offsets of a previous target.
     fn fetch_committed(
         &mut self,
-        group: &str,
+        sink: &SinkPlan,
         partitions: Vec<TopicPartition>,
     ) -> AttemptResult<BTreeMap<TopicPartition, SinkOffset>> {
         const POLL: Duration = Duration::from_millis(50);
         if partitions.is_empty() {
             return Ok(BTreeMap::new());
         }
+        let group = sink.group.as_str();
         let client = match self.groups.remove(group) {
             Some(client) => client,
             None => (self.cluster).group(&format!("{}-progress", self.application_id), group, self.waker.clone())?,
@@ -190,6 +192,7 @@ impl CatchUp {
                 Some(GroupResponse::FetchOffsets(offsets)) => {
                     return Ok(offsets
                         .iter()
+                        .filter(|o| !is_of_another_target(o, &sink.endpoint.description))
                         .map(|o| (o.partition.clone(), SinkOffset::from_committed(o)))
                         .into_map());
                 }

@@ -209,7 +209,7 @@ impl SinkWorker {
         // An offset is stored under the sink's name, so another table on the same server finds that of the previous one.
         let stored = stored.filter(|_| !self.has_new_target);
         if self.has_new_target || (stored.is_none() && self.offset.as_ref().is_some_and(|offset| offset.is_stored)) {
-            self.start_over().map_err(Failure::Fatal)?;
+            self.start_over(log.0).map_err(Failure::Fatal)?;
         }
         let offset = SinkOffset::resume(self.offset.as_ref(), stored, &topic_id, log).map_err(Failure::Fatal)?;
         let consumer = cx.consumer().map_err(Failure::Fatal)?;
@@ -228,8 +228,8 @@ impl SinkWorker {
     }
 
     /// Fills a target that lacks the published records. That is safe only if it keeps the last value of each key, because
-    /// it, or a consumer of it, may still have them.
-    fn start_over(&mut self) -> Result<()> {
+    /// it, or a consumer of it, may still have them. `first` is the start of the partition's log.
+    fn start_over(&mut self, first: i64) -> Result<()> {
         // After an error, the next attempt takes the group's offset, which the user may have reset.
         self.offset = None;
         self.flow.durable.clear();
@@ -243,6 +243,14 @@ impl SinkWorker {
             return Err(Error::new(ErrorKind::OffsetsLost, message).advised(
                 "to publish the topic again, give the sink a new name; to continue without those records, reset that group \
                  with kafka-consumer-groups --reset-offsets --all-topics --to-current --execute",
+            ));
+        }
+        if first > 0 {
+            let message =
+                format!("{cause}, and cannot be filled again: the records before offset {first} were deleted");
+            return Err(Error::new(ErrorKind::OffsetsLost, message).advised(
+                "to continue without them, reset the sink's group with kafka-consumer-groups --reset-offsets \
+                 --all-topics --to-earliest --execute; a compacted topic keeps the last value of each key",
             ));
         }
         self.status.update(|status| status.errors += 1);

@@ -2,7 +2,7 @@
 
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
-use millstream::dsl::engine;
+use millstream::{cluster::Cluster, dsl::engine};
 
 use super::*;
 
@@ -126,6 +126,31 @@ async fn a_sink_pauses_at_any_other_replaced_target_until_the_gap_is_accepted() 
         support::commit_offsets(&env.cluster, "app-sink-out", &offsets);
         second.until_caught_up(TIMEOUT).await.unwrap();
         close(second).await;
+        assert_eq!(target.numbers(), [50]);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_replaced_table_is_not_filled_in_part_until_that_is_accepted() {
+    for (stores_offsets, address) in REPLACEMENTS {
+        let env = TestEnv::new();
+        let target = replace_target(&env, stores_offsets, address).await;
+        target.lock().keeps_last_value = true;
+        let mut offsets = env.cluster.committed_offsets("app-sink-out");
+        let ends = Vec::from_iter(offsets.iter().map(|offset| (offset.partition.clone(), offset.offset)));
+        let mut admin = env.cluster.admin("test").unwrap();
+        admin.delete_records(&ends, TIMEOUT).unwrap();
+        env.write([50]);
+        let sink = SinkOptions::new(target.clone()).pause_on_failure(true);
+        let app = env.start(env.app("a").sink("out", sink)).await;
+        until_paused(&app, "cannot be filled again").await;
+        assert_eq!(target.numbers(), up_to(0));
+        offsets
+            .iter_mut()
+            .for_each(|offset| offset.metadata = Default::default());
+        support::commit_offsets(&env.cluster, "app-sink-out", &offsets);
+        app.until_caught_up(TIMEOUT).await.unwrap();
+        close(app).await;
         assert_eq!(target.numbers(), [50]);
     }
 }
