@@ -12,7 +12,10 @@ pub use millstream_state::internal as state;
 pub use crate::{
     application_scope::current_application_id,
     runtime::io::scan::{BlockingScan, ScanBatch},
-    task::order::{is_marker, unstamped},
+    task::{
+        LogId,
+        order::{is_marker, unstamped},
+    },
     testing::run::Stage,
 };
 

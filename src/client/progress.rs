@@ -24,7 +24,7 @@ use crate::{
         shared::{patterns::Patterns, topology::repartition_topics},
     },
     task::{
-        CommittedMetadata, KnownCounts, Lineage, LogId, Pending, held_records, next_due_time,
+        CommittedMetadata, KnownCounts, LogId, Pending, held_records, next_due_time,
         order::{processed_below, time_seen, version::VersionMarks},
     },
 };
@@ -352,13 +352,9 @@ impl Clients {
     fn positions(&mut self, offsets: Vec<OffsetToCommit>) -> Result<BTreeMap<TopicPartition, i64>> {
         let topics = offsets.iter().map(|o| o.partition.topic.to_string());
         let ids = TopicIds::fetch(self.admin.as_mut(), topics.collect(), TIMEOUT)?;
-        let position = |o: OffsetToCommit| {
-            let topic = &o.partition.topic;
-            let id = Lineage::of_offset(topic, o.offset, &o.metadata).and_then(|lineage| lineage.position(topic)?.id);
-            match LogId::differ(id, ids.get(topic)) {
-                true => (o.partition, 0),
-                false => (o.partition, processed_below(o.offset, &o.metadata)),
-            }
+        let position = |o: OffsetToCommit| match LogId::differ(LogId::of_committed(&o), ids.get(&o.partition.topic)) {
+            true => (o.partition, 0),
+            false => (o.partition, processed_below(o.offset, &o.metadata)),
         };
         Ok(offsets.into_iter().map(position).into_map())
     }

@@ -1,10 +1,13 @@
 //! Chooses the offsets at which a reset application starts, and finds the state that it could not rebuild from there.
 use std::collections::BTreeMap;
 
-use millstream::{cluster::OffsetToCommit, internal::dsl::manifest::Manifest};
+use millstream::{
+    cluster::OffsetToCommit,
+    internal::{LogId, dsl::manifest::Manifest},
+};
 
 use crate::{
-    admin::{ClusterAdmin, REQUEST_TIMEOUT},
+    admin::{Application, ClusterAdmin, REQUEST_TIMEOUT},
     escape::escape,
     failure::{Exit, Failure, Result},
     moment::Begin,
@@ -45,7 +48,7 @@ pub(super) fn positions(
 /// one, the application would apply its own offset reset policy, which may be `latest`.
 pub(super) fn offsets(
     admin: &mut ClusterAdmin,
-    positions: &BTreeMap<String, Begin>,
+    (positions, application): (&BTreeMap<String, Begin>, &Application),
     manifest: Option<&Manifest>,
     deletes_changelogs: bool,
 ) -> Result<(Vec<OffsetToCommit>, Vec<String>)> {
@@ -86,13 +89,37 @@ pub(super) fn offsets(
             losses.push(format!(
                 "state derived from {topic} would lack the records before the start position; --topic-from {topic}=earliest keeps them"
             ));
-        } else if feeds_state && truncated && deletes_changelogs && cleanup_policy(admin, topic) != "compact" {
-            losses.push(format!(
-                "the oldest records of {topic} have been deleted, so state derived from them cannot be rebuilt"
-            ));
+        } else if feeds_state && deletes_changelogs {
+            let is_table = manifest.is_some_and(|manifest| manifest.table_sources.contains(topic));
+            let policy = cleanup_policy(admin, topic);
+            losses.extend(if is_recreated(admin, application, topic)? {
+                Some(format!(
+                    "{topic} has been created again, so state derived from its earlier records cannot be rebuilt"
+                ))
+            } else if truncated && policy != "compact" {
+                Some(format!(
+                    "the oldest records of {topic} have been deleted, so state derived from them cannot be rebuilt"
+                ))
+            } else if policy.contains("compact") && !is_table {
+                Some(format!(
+                    "{topic} is compacted, so state derived from it cannot be rebuilt, unless it is read as a table"
+                ))
+            } else {
+                None
+            });
         }
     }
     Ok((offsets, losses))
+}
+
+fn is_recreated(admin: &mut ClusterAdmin, application: &Application, topic: &str) -> Result<bool> {
+    let current = admin.topics.topic_ids(&[topic.to_owned()], REQUEST_TIMEOUT)?.pop();
+    let current = current.flatten().map(LogId::of);
+    let mut committed = application
+        .committed
+        .values()
+        .filter(|offset| *offset.partition.topic == *topic);
+    Ok(committed.any(|offset| LogId::differ(LogId::of_committed(offset), current)))
 }
 
 /// Returns an empty text if the policy cannot be read, as without the ACL `DESCRIBE_CONFIGS`.

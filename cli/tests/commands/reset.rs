@@ -268,6 +268,30 @@ async fn topic_from_earliest_keeps_the_rows_of_a_table() {
     );
 }
 
+#[tokio::test]
+async fn a_count_of_a_compacted_or_recreated_input_is_not_reset_unasked() {
+    for (policy, cause) in [("compact", "is compacted"), ("delete", "created again")] {
+        let cluster = MemoryCluster::new();
+        let create = || cluster.create_topic("in", 1, &[("cleanup.policy", policy)]).unwrap();
+        create();
+        cluster
+            .write("in", StringSerde, I64Serde, [("a", 1), ("a", 2)])
+            .unwrap();
+        let builder = StreamsBuilder::like_kafka_streams();
+        let _counts = builder.stream::<String, i64>("in").group_by_key().count();
+        process(&cluster, &builder.build().unwrap(), GroupProtocol::Streams).await;
+        if policy == "delete" {
+            let mut admin = cluster.admin("test").unwrap();
+            admin.delete_topics(&["in".to_owned()], support::TIMEOUT).unwrap();
+            create();
+        }
+        let text = succeed(&cluster, &["reset", APP, "--dry-run"]);
+        assert!(text.contains(cause), "{text}");
+        assert_eq!(fail(&cluster, &["reset", APP, "--yes"]).exit, Exit::Refused);
+        succeed(&cluster, &["reset", APP, "--yes", "--accept-loss"]);
+    }
+}
+
 fn delete_group(cluster: &MemoryCluster) {
     let mut groups = cluster.group_admin("test").unwrap();
     groups.delete(APP, support::TIMEOUT).unwrap();

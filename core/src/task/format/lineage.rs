@@ -8,7 +8,10 @@
 use std::num::NonZeroU32;
 
 use super::metadata::{OffsetMetadata, take};
-use crate::{cluster::TopicId, dsl::internal::fnv::hash64};
+use crate::{
+    cluster::{OffsetToCommit, TopicId},
+    dsl::internal::fnv::hash64,
+};
 
 /// A 32-bit hash of a topic ID.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -26,6 +29,14 @@ impl LogId {
 
     pub fn bits(self) -> u32 {
         self.0.get()
+    }
+
+    /// Returns the ID that the topic had when the offset was committed.
+    pub fn of_committed(committed: &OffsetToCommit) -> Option<Self> {
+        let topic = &committed.partition.topic;
+        Lineage::of_offset(topic, committed.offset, &committed.metadata)?
+            .position(topic)?
+            .id
     }
 
     /// Returns whether both IDs are known and different.

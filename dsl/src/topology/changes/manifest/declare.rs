@@ -33,6 +33,7 @@ pub fn manifest_of(topology: &Topology, application_id: &str) -> Manifest {
             manifest.stores.insert(store.spec.name.to_string(), entry);
         }
     }
+    manifest.table_sources = data.history.journal.tables.iter().map(ToString::to_string).into_set();
     manifest.ordered = topology.event_time().ordering_slack().is_some();
     manifest.exact = data.event_time.exact;
     let with_cut_over = |topic: &std::sync::Arc<str>| Some((topic.to_string(), data.history.cut_over?));

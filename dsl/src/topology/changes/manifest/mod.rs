@@ -41,6 +41,9 @@ pub struct Manifest {
     /// The repartition topics that feed only counts. A stored manifest lists those whose records may lack values.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub topics_without_values: BTreeSet<String>,
+    /// The source topics that are read as tables, and so lose nothing by compaction. They are not compared.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub table_sources: BTreeSet<String>,
     /// Whether the topology has `EventTime::ordered`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub ordered: bool,
