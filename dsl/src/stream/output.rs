@@ -102,7 +102,11 @@ impl Output {
             false => None,
         };
         self.private_headers.iter().for_each(|name| headers.remove(name));
-        if let Some(problem) = dynamic_topic.as_deref().and_then(topic_problem) {
+        // In Kafka Streams, the lack of a name is an error of the sink, which `target` returns.
+        let chosen = dynamic_topic
+            .as_deref()
+            .filter(|name| cx.exact_rules.is_exact || !name.is_empty());
+        if let Some(problem) = chosen.and_then(topic_problem) {
             return self.invalid_topic(cx, &problem, timestamp, headers);
         }
         let topic = dynamic_topic.as_deref().unwrap_or(&self.topic);
@@ -179,6 +183,10 @@ impl Output {
     #[inline]
     fn target<'a>(&'a self, dynamic_topic: Option<&'a str>) -> Result<(SinkTopic<'a>, &'a str), Box<ProcessError>> {
         match (dynamic_topic, self.index) {
+            (Some(""), _) => {
+                let message = "the topic that was chosen for the record has no name";
+                Err(ProcessError::new(ProcessErrorKind::InvalidArgument, &self.name, message).in_sink())
+            }
             (Some(topic), _) => Ok((SinkTopic::Dynamic(topic), topic)),
             (None, Some(index)) => Ok((SinkTopic::Static(index), &self.given_topic)),
             (None, None) => Err(ProcessError::new(

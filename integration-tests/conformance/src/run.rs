@@ -16,7 +16,7 @@ use crate::{
     serdes::SerdeKind,
     steps::{self, BuildFailure, Catalogue},
     topics,
-    value::{Dyn, base64, decode_base64},
+    value::{Dyn, base64, decode_base64, original_topic},
 };
 
 /// Returns the result object, or the reason why the case cannot be interpreted.
@@ -197,7 +197,7 @@ impl Run<'_> {
 
 fn record_json(index: i64, record: ProducedRef<'_>) -> Json {
     let mut out = json!({
-        "at": index, "topic": record.topic, "ts": record.timestamp,
+        "at": index, "topic": original_topic(record.topic), "ts": record.timestamp,
         "key64": record.key.map(base64), "value64": record.value.map(base64),
     });
     let mut headers = Vec::new();

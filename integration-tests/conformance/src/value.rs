@@ -1,5 +1,8 @@
 //! The dynamically typed keys and values of conformance test cases. `README.md` defines the format of a case.
-use base64::{Engine as _, engine::general_purpose::STANDARD};
+use base64::{
+    Engine as _,
+    engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD},
+};
 use serde_json::{Value as Json, json};
 
 /// A key or value of any type that a test case can use (`README.md`, section 1).
@@ -87,6 +90,26 @@ impl Dyn {
             )),
         }
     }
+}
+
+const ESCAPED_TOPIC: &str = "escaped.";
+
+/// Java's test driver writes to any name, although no broker would accept it. Millstream checks names in its driver too.
+pub(crate) fn legal_topic(name: String) -> String {
+    match name.chars().all(|c| c.is_ascii_alphanumeric() || "._-".contains(c)) {
+        true => name,
+        false => format!("{ESCAPED_TOPIC}{}", URL_SAFE_NO_PAD.encode(name)),
+    }
+}
+
+/// Reverses [`legal_topic`].
+pub(crate) fn original_topic(name: &str) -> String {
+    let escaped = name
+        .strip_prefix(ESCAPED_TOPIC)
+        .and_then(|text| URL_SAFE_NO_PAD.decode(text).ok());
+    escaped
+        .and_then(|bytes| String::from_utf8(bytes).ok())
+        .unwrap_or_else(|| name.to_owned())
 }
 
 pub(crate) fn base64(bytes: &[u8]) -> String {

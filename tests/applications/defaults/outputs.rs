@@ -101,7 +101,7 @@ async fn a_current_record_may_end_the_windows_and_timers_from_before_a_quiet_spe
     });
     configure(&site, "other", "retention.ms", "604800000");
     site.run(topology).await.unwrap();
-    assert_eq!([site.output().len(), site.read("other").len()], [151, 151]);
+    assert_eq!([site.output().len(), site.read("other").len()], [151, 150]);
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -239,6 +239,7 @@ async fn a_restore_from_an_expired_changelog_is_refused_without_the_acl_for_sett
     let site = with_expired_changelog(BLIND).await;
     let plan = site
         .app("v1")
+        .accept_unchecked_topics(false)
         .dry_run_on(site.client(), totals())
         .await
         .unwrap()

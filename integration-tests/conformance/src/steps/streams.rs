@@ -191,7 +191,11 @@ fn to<K: Key, V: Value>(stream: &KStream<K, V>, a: Args<'_>, ctx: &StepContext<'
         let choose = move |record: &Outgoing<'_, K, V>| {
             let topic = expr.apply(&record.key.to_dyn(), &record.value.to_dyn())?;
             // A null result becomes the empty string, which is an invalid topic name, instead of the text `null`.
-            Ok::<_, BoxError>(if topic.is_null() { String::new() } else { topic.text() })
+            Ok::<_, BoxError>(if topic.is_null() {
+                String::new()
+            } else {
+                crate::value::legal_topic(topic.text())
+            })
         };
         stream.try_to_dynamic_with(choose, produced.named(named(a)));
     } else {
