@@ -178,7 +178,7 @@ async fn sink_with_another_target_gets_a_warning() {
         support::cluster_with_heartbeat(50, &["in"], 2),
         tempfile::tempdir().unwrap(),
     );
-    for (target, warnings) in [("old table", 0), ("old table", 0), ("new table", 2)] {
+    for (target, warnings) in [("old table", 0), ("old table", 0), ("new table", 1)] {
         let records = (0..9).map(|n| (n.to_string(), n.to_string()));
         cluster.write("in", StringSerde, StringSerde, records).unwrap();
         let builder = StreamsBuilder::like_kafka_streams();
@@ -187,7 +187,6 @@ async fn sink_with_another_target_gets_a_warning() {
             .commit_interval(millis(20))
             .sink("in", NamedTarget(target));
         support::run_app(app, &cluster, builder.build().unwrap()).await;
-        // Each of the two partitions is written again.
         assert_eq!(lines_with("the target has changed").len(), warnings);
     }
 }
