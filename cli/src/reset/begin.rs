@@ -48,7 +48,8 @@ pub(super) fn positions(
 /// one, the application would apply its own offset reset policy, which may be `latest`.
 pub(super) fn offsets(
     admin: &mut ClusterAdmin,
-    (positions, application): (&BTreeMap<String, Begin>, &Application),
+    application: &Application,
+    positions: &BTreeMap<String, Begin>,
     manifest: Option<&Manifest>,
     deletes_changelogs: bool,
 ) -> Result<(Vec<OffsetToCommit>, Vec<String>)> {

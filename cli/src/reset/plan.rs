@@ -84,7 +84,7 @@ impl<'a> Plan<'a> {
         let (mut repartition, mut changelogs): (Vec<_>, Vec<_>) =
             own.into_iter().partition(|topic| !is_changelog(topic));
         let positions = begin::positions(&inputs, reset_args.from, &reset_args.topic_from)?;
-        let (begin, losses) = begin::offsets(admin, (&positions, &found), manifest.as_ref(), !changelogs.is_empty())?;
+        let (begin, losses) = begin::offsets(admin, &found, &positions, manifest.as_ref(), !changelogs.is_empty())?;
         changelogs.extend(repartition.extract_if(.., |topic| *topic == manifest::topic(name)));
         Ok(Self {
             cluster,
