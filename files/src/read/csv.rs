@@ -1,7 +1,7 @@
 //! Reads the rows of a CSV file.
 use std::{
     io::BufRead,
-    path::Path,
+    path::{Path, PathBuf},
     sync::{
         Arc,
         atomic::{AtomicU64, Ordering::Relaxed},
@@ -35,9 +35,13 @@ pub(super) struct CsvSource {
     names: Vec<String>,
     /// The number of header fields, including blank ones at the end. A row may include or omit those unnamed columns.
     max_width: usize,
+    /// The most fields in a row, including blank ones. Another one may come from an unquoted delimiter, which shifts the rest.
+    padded_width: usize,
     notations: Vec<Notation>,
     /// True if the header may really be a row of data. It becomes false when a non-empty row follows the header.
     header_may_be_data: bool,
+    /// The file and its header line, until the first row warns of the lines above. A look at the header alone is silent.
+    titled: Option<(PathBuf, u64)>,
 }
 
 impl CsvSource {
@@ -45,10 +49,6 @@ impl CsvSource {
         let encoding = if settings.is_windows_1252 { WINDOWS_1252 } else { UTF_8 };
         let mut text = Text::open_as(path, encoding)?;
         let dialect = Dialect::detect(&text.sample(SAMPLE_BYTES)?, settings)?;
-        if dialect.has_titles {
-            let (path, header_line) = (path.display(), dialect.header_line);
-            tracing::warn!(%path, header_line, "the lines above the header are skipped; set `header_line` to confirm or correct that");
-        }
         let mut records = Records::with_separator(text.reader, dialect.separator, settings.quoting);
         let (names, max_width) = match &settings.column_names {
             Some(names) => {
@@ -66,14 +66,21 @@ impl CsvSource {
         };
         Ok(Self {
             header_may_be_data: dialect.header_may_be_data,
+            titled: dialect.has_titles.then(|| (path.to_owned(), dialect.header_line)),
             names,
             max_width,
+            padded_width: max_width.max(dialect.row_width),
             records,
             quoting: settings.quoting,
             is_windows_1252: text.encoding == WINDOWS_1252,
             bytes_read: text.bytes_read,
             notations: dialect.notations,
         })
+    }
+
+    fn has_valid_width(&self) -> bool {
+        self.records.used_width() <= self.max_width
+            && (self.names.len()..=self.padded_width).contains(&self.records.width())
     }
 
     fn wrong_width_error(&self) -> Problem {
@@ -129,6 +136,10 @@ fn check_is_not_utf8(records: &Records<impl BufRead>) -> Result<(), Problem> {
 
 impl Source for CsvSource {
     fn advance(&mut self) -> Result<bool, Problem> {
+        if let Some((path, header_line)) = self.titled.take() {
+            let path = path.display();
+            tracing::warn!(%path, header_line, "the lines above the header are skipped; set `header_line` to confirm or correct that");
+        }
         while self.records.advance()? {
             // Malformed quoting may have merged rows or shifted columns. Otherwise it affects only its own field.
             if self.records.spans_lines || self.records.width() != self.max_width {
@@ -140,7 +151,7 @@ impl Source for CsvSource {
             self.header_may_be_data &= self.records.used_width() == 0;
             match self.records.used_width() {
                 0 => {}
-                used if used <= self.max_width && self.records.width() >= self.names.len() => return Ok(true),
+                _ if self.has_valid_width() => return Ok(true),
                 _ => return Err(self.wrong_width_error()),
             }
         }

@@ -29,6 +29,8 @@ pub(super) struct Dialect {
     /// Whether detection has skipped text above the header.
     pub(super) has_titles: bool,
     pub(super) notations: Vec<Notation>,
+    /// The median number of fields in a row. Some exports end each row, but not the header, with a delimiter.
+    pub(super) row_width: usize,
 }
 
 struct SampleRow {
@@ -116,6 +118,7 @@ impl Dialect {
             header_may_be_data: !expected.is_empty() && !is_certain,
             has_titles: rows[..index].iter().any(|row| !row.fields[0].starts_with("sep=")),
             notations: notations(below, header.width, separator.delimiter, settings),
+            row_width: median_width(below),
         })
     }
 
@@ -144,6 +147,7 @@ impl Dialect {
                     header_may_be_data: false,
                     has_titles: false,
                     notations: notations(&rows, width, separator.delimiter, settings),
+                    row_width: median_width(&rows),
                 })
             }
             _ => Err(Problem::setting(
@@ -152,6 +156,12 @@ impl Dialect {
             )),
         }
     }
+}
+
+fn median_width(rows: &[SampleRow]) -> usize {
+    let mut widths = Vec::from_iter(rows.iter().map(|row| row.width));
+    widths.sort_unstable();
+    widths.get(rows.len().saturating_sub(1) / 2).copied().unwrap_or(0)
 }
 
 /// Returns the separator with and without spaces.

@@ -47,7 +47,7 @@ fn every_dialect_gives_the_rows_of_the_clean_file() {
             .replace("card_id", ",cardId")
             .replace("007", "0,007")
             .replace("\n8", "\n1,8"),
-        CLEAN.replace("5,\n", "5,NULL,\n"),
+        CLEAN.replace("5,\n", "5,NULL,\n").replace("b\"\n", "b\",\n"),
     ];
     let binary = [
         utf16(&with_bom, u16::to_le_bytes),

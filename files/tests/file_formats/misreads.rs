@@ -97,6 +97,41 @@ fn one_row_with_a_field_or_its_alias_is_enough() {
     assert_eq!(values(open::<Person>(&folder, "empty.csv", "surname\n")), []);
 }
 
+#[test]
+fn a_column_that_one_file_has_renamed_is_refused() {
+    for (first, second) in [
+        (
+            ("a/1.csv", "family,age,city\nDoe,6,Rome\n"),
+            ("a/2.csv", "family,years,city\nRoe,7,Oslo\n"),
+        ),
+        (
+            ("a/2.jsonl", r#"{"family":"Doe","age":6}"#),
+            ("a/1.jsonl", r#"{"family":"Roe","years":7}"#),
+        ),
+    ] {
+        let folder = Folder::new();
+        [first, second]
+            .iter()
+            .for_each(|(name, text)| drop(folder.file(name, text)));
+        let parts = || FileInput::<Person>::open(folder.path("a")).time(|_| T);
+        let error = read(parts()).fatal.unwrap();
+        assert!(
+            error.contains(&format!("{} lacks the field `age`", &second.0[2..])),
+            "{error}"
+        );
+        assert_eq!(values(parts().optional_column("age")).len(), 2);
+    }
+}
+
+#[test]
+fn a_blank_field_that_other_rows_lack_does_not_hide_a_shifted_row() {
+    let folder = Folder::new();
+    let shifted = read(open::<Person>(&folder, "a.csv", "age,family\n1,Doe\n2,500,\n3,\n"));
+    assert_eq!((shifted.rows.len(), shifted.bad.len()), (2, 1));
+    let padded = open::<Person>(&folder, "b.csv", "age,family\n1,Doe,\n3,,\n");
+    assert_eq!(values(padded), [person(Some("Doe"), Some(1)), person(None, Some(3))]);
+}
+
 #[cfg(unix)]
 #[test]
 fn a_field_that_no_row_of_a_pipe_has_is_refused_at_its_end() {
