@@ -1,6 +1,10 @@
 //! Checks whether the sources or the sinks of all instances have caught up.
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, atomic::Ordering::SeqCst},
+    time::Duration,
+};
 
 use super::{
     position::Position,
@@ -11,7 +15,7 @@ use crate::{
         Admin, Cluster, Isolation, TopicPartition,
         internal::{GroupClient, GroupRequest, GroupResponse},
     },
-    connect::status::{Role, StatusKey, Statuses},
+    connect::status::{Activity, Role, StatusKey, Statuses},
     dsl::internal::IntoOrdered,
     error::Result,
     runtime::{
@@ -139,11 +143,11 @@ impl CatchUp {
             let id = topic_id(id.flatten(), topic);
             let committed = self.fetch_committed(sink, own().map(|(p, _)| p.clone()).collect())?;
             for (partition, (_, end)) in own() {
-                if !committed
-                    .get(partition)
-                    .is_some_and(|o| o.belongs_to(&id) && o.next >= *end)
-                {
-                    let key = StatusKey::new(Role::Sink, &sink.endpoint.name, partition.partition);
+                let key = StatusKey::new(Role::Sink, &sink.endpoint.name, partition.partition);
+                // The group's offset says nothing about a target that the sink has not opened yet.
+                let is_opening = sink.assigned_ms.load(SeqCst) <= self.since_ms
+                    || (self.statuses.lock().get(&key)).is_some_and(|s| s.activity == Activity::Starting);
+                if is_opening || !(committed.get(partition)).is_some_and(|o| o.belongs_to(&id) && o.next >= *end) {
                     return Err(self.not_caught_up(&key));
                 }
             }

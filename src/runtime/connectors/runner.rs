@@ -7,7 +7,7 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     panic::{AssertUnwindSafe, catch_unwind},
-    sync::{Arc, mpsc},
+    sync::{Arc, atomic::Ordering::SeqCst, mpsc},
     time::Duration,
 };
 
@@ -241,6 +241,9 @@ impl ConnectorRunner {
                 self.owned_parts(now)?
             };
             self.apply_assignment(&owned_parts, now);
+            if let Plan::Sink(pool) = &self.plan {
+                pool.plan.assigned_ms.store(now.wall_ms, SeqCst);
+            }
         }
         let cx = &mut self.cx;
         cx.deliver_responses();

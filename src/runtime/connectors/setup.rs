@@ -115,6 +115,7 @@ impl ConnectorSetup {
                 pauses_on_failure: options.pauses_on_failure.unwrap_or(topology.event_time().is_exact()),
                 options,
                 group,
+                assigned_ms: i64::MIN.into(),
             });
         }
         Ok(Self {

@@ -85,4 +85,6 @@ pub(crate) struct SinkPlan {
     pub(in crate::runtime) pauses_on_failure: bool,
     /// The consumer group that stores the sink's offsets.
     pub(crate) group: String,
+    /// All partitions that this instance had at this wall-clock time have a status.
+    pub(in crate::runtime) assigned_ms: AtomicI64,
 }

@@ -103,6 +103,17 @@ async fn a_replaced_table_is_filled_again_once() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_sink_has_not_caught_up_before_it_has_filled_a_replaced_table() {
+    for (stores_offsets, address) in REPLACEMENTS {
+        let env = TestEnv::new();
+        let target = replace_target(&env, stores_offsets, address).await;
+        target.lock().keeps_last_value = true;
+        env.run(env.app("a").sink("out", target.clone())).await;
+        assert_eq!(target.numbers(), up_to(50));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_sink_pauses_at_any_other_replaced_target_until_the_gap_is_accepted() {
     for (stores_offsets, address) in REPLACEMENTS {
         let env = TestEnv::new();
