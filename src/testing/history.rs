@@ -9,7 +9,10 @@ use super::{
 };
 use crate::{
     cluster::Cluster,
-    dsl::{internal::IntoOrdered, topology::Topology},
+    dsl::{
+        internal::{IntoOrdered, is_in_seconds},
+        topology::Topology,
+    },
     error::Result,
     runtime::{
         io::writer::SourceRecord,
@@ -35,10 +38,14 @@ pub(super) fn warm_start(
         if topology.plan().order_plan().sort_bounds.contains_key(topic) {
             rows.sort_by_key(|row| row.timestamp);
         }
+        // An export ends after the intended cut-over, so it has rows although one in seconds skips them all.
+        let own = plan.input.iter().filter(|row| row.topic == *topic);
+        let is_in_export =
+            |time: &i64| cut_over.is_some_and(|cut_over| *time < cut_over || is_in_seconds(cut_over, *time));
+        let first = own.filter_map(|row| row.timestamp).filter(is_in_export).min();
         let world = world.clone();
         let open: History = Box::new(move |partitions| {
             lock(&world).count_event("history opened");
-            let first = rows.iter().filter_map(|row| row.timestamp).min();
             // An input with rows continues after the cut-over.
             let (first, last) = first.map_or((i64::MAX, -1), |first| (first, i64::MAX));
             let records = rows.into_iter().map(move |row| SourceRecord {

@@ -318,7 +318,11 @@ impl Loader {
                 && !times.is_empty()
                 && is_in_seconds(*times.start(), self.cut_over)
             {
-                let message = format!("the time {} of its first row seems to be in seconds", times.start());
+                let message = format!(
+                    "the time {} of its first row seems to be in seconds, unlike that of {}",
+                    times.start(),
+                    self.topology.plan().history_plan().cut_over_call
+                );
                 return Err(Failure::Fatal(Error::new(ErrorKind::Configuration, message).advised(
                     "give the rows times in milliseconds since the epoch, and load the history again after `millstream reset`",
                 )));

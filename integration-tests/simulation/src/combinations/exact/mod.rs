@@ -4,6 +4,7 @@
 
 mod defined;
 mod edits;
+mod mishaps;
 mod omissions;
 pub(super) mod producers;
 mod rejections;
@@ -93,7 +94,13 @@ pub(super) fn edit_until_accepted(plan: &mut Plan) -> Result<Results, String> {
         }
         match rejections::of_input(plan)? {
             Some(rejection) => edits::repartition_source(plan, &rejection)?,
-            None => return model::run_whole(plan).ok_or_else(|| "the model has no results".to_owned()),
+            None => {
+                if let Some(mishap) = plan.exact_mut().omissions.mishap.take() {
+                    let correction = mishap.make_and_correct(plan)?;
+                    plan.exact_mut().edits.extend(correction);
+                }
+                return model::run_whole(plan).ok_or_else(|| "the model has no results".to_owned());
+            }
         }
     }
     Err(format!("the topology is still rejected after {MAX_REJECTIONS} edits"))

@@ -2,6 +2,7 @@
 
 use super::super::super::scenarios::SeedRng;
 use super::super::plan::{Op, Plan};
+use super::mishaps::Mishap;
 
 /// The default is a user who gets everything right.
 #[derive(Clone, Copy, Debug, Default)]
@@ -23,6 +24,7 @@ pub(in super::super) struct Omissions {
     pub(in super::super) null_group: bool,
     /// A branch of each source stream that the user removes after its rejection.
     pub(in super::super) stray: Option<Stray>,
+    pub(super) mishap: Option<Mishap>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -53,6 +55,7 @@ impl Plan {
             has_structs: one_in(3),
             null_group: one_in(3),
             stray: STRAYS.into_iter().find(|_| one_in(24)),
+            mishap: Mishap::ALL.into_iter().find(|_| one_in(24)),
         };
     }
 

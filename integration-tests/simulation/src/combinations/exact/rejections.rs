@@ -64,8 +64,15 @@ pub(super) fn of_input(plan: &Plan) -> Result<Option<String>, String> {
     if plan.input.iter().all(is_placed) {
         return Ok(None);
     }
+    // The runs that follow report any other error.
+    let mut errors = errors_of_start(plan.clone())?.into_iter();
+    let rejection = errors.find(|error| error.kind() == ErrorKind::IncorrectlyPartitioned);
+    Ok(rejection.map(|error| error.to_string()))
+}
+
+/// Starts one instance on the whole input.
+pub(super) fn errors_of_start(mut plan: Plan) -> Result<Vec<millstream::Error>, String> {
     // Start-up leaves a few misplaced keys to a handler that continues, and a plan has only a few keys.
-    let mut plan = plan.clone();
     plan.ingress = Default::default();
     plan.exact_mut().has_default_handler = true;
     let simulator = Simulator::new(StreamsConfig::new(APPLICATION), build::topology(&plan, ORIGIN)?);
@@ -84,9 +91,5 @@ pub(super) fn of_input(plan: &Plan) -> Result<Option<String>, String> {
         Err("start-up does not end".to_owned())
     });
     run.map_err(|failure| failure.to_string())?;
-    // The runs that follow report any other error.
-    let rejection = errors
-        .iter()
-        .find(|(_, error)| error.kind() == ErrorKind::IncorrectlyPartitioned);
-    Ok(rejection.map(|(_, error)| error.to_string()))
+    Ok(errors.into_iter().map(|(_, error)| error).collect())
 }
