@@ -51,7 +51,15 @@ pub trait ClusterExt: Cluster {
     /// # Errors
     /// Fails if the cluster rejects a topic or does not respond within 30 s.
     fn create_topics(&self, names: &[&str], partitions: i32) -> Result<()> {
-        create_missing(self.admin("millstream-topics")?, names, partitions, &[])
+        self.create_topics_with(names, partitions, &[])
+    }
+
+    /// Like [`create_topics`](Self::create_topics), with topic settings. Existing topics are not changed.
+    ///
+    /// # Errors
+    /// As for `create_topics`.
+    fn create_topics_with(&self, names: &[&str], partitions: i32, settings: &[(&str, &str)]) -> Result<()> {
+        create_missing(self.admin("millstream-topics")?, names, partitions, settings)
     }
 
     /// Like [`create_topics`](Self::create_topics), with `message.timestamp.type=LogAppendTime`, which the
@@ -60,12 +68,7 @@ pub trait ClusterExt: Cluster {
     /// # Errors
     /// As for `create_topics`.
     fn create_request_topics(&self, names: &[&str], partitions: i32) -> Result<()> {
-        create_missing(
-            self.admin("millstream-topics")?,
-            names,
-            partitions,
-            REQUEST_TOPIC_CONFIGS,
-        )
+        self.create_topics_with(names, partitions, REQUEST_TOPIC_CONFIGS)
     }
 
     /// Writes records with the current time and waits until all are acknowledged. They are partitioned by key as in

@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use clap::{Args, ValueEnum, builder::RangedU64ValueParser};
+use millstream::cluster::Cluster;
 use millstream::cluster::memory::MemoryCluster;
-use millstream::cluster::{Cluster, TopicInfo};
 use millstream::config::StreamsConfig;
 use millstream::internal::dsl::manifest::{self, Manifest};
 use millstream::prelude::*;
@@ -134,14 +134,7 @@ pub fn connect(arguments: &CommonArguments) -> Result<Arc<dyn Cluster>, BoxError
 
 /// Creates any missing topics without a retention limit, because an example's input can be older than the brokers' default.
 pub fn create_lasting_topics(cluster: &dyn Cluster, names: &[&str]) -> Result<(), BoxError> {
-    let mut admin = cluster.admin("examples")?;
-    let existing = admin.topics(START_TIMEOUT)?;
-    for name in names.iter().filter(|name| !existing.iter().any(|topic| topic == *name)) {
-        let topic = TopicInfo::new(name, PARTITIONS, -1, &[("retention.ms", "-1")]);
-        admin.create_topics(&[topic], START_TIMEOUT)?;
-    }
-    // This waits until the brokers know them.
-    Ok(cluster.create_topics(names, PARTITIONS)?)
+    Ok(cluster.create_topics_with(names, PARTITIONS, &[("retention.ms", "-1")])?)
 }
 
 /// Fails if the application has state from `StreamsBuilder::like_kafka_streams()`. A killed instance leaves records in its repartition

@@ -3,7 +3,7 @@
 //! The requests are keyed by card, so no repartition delays the reply.
 use std::time::Duration;
 
-use millstream::cluster::{Cluster, TopicInfo};
+use millstream::cluster::Cluster;
 use millstream::dsl::topology::Risk;
 use millstream::prelude::*;
 use serde::{Deserialize, Serialize};
@@ -99,17 +99,8 @@ pub(super) fn prepare(cluster: &dyn Cluster) -> Result<(), BoxError> {
         ("retention.bytes", "-1"),
         ("message.timestamp.type", "LogAppendTime"),
     ];
-    let rules = TopicInfo {
-        name: RULES.to_owned(),
-        partitions: 1,
-        replication_factor: -1,
-        configs: settings.map(|(name, value)| (name.to_owned(), value.to_owned())).into(),
-    };
-    let (mut admin, limit) = (cluster.admin("decisions")?, seconds(30));
-    if !admin.topics(limit)?.contains(&rules.name) {
-        admin.create_topics(&[rules], limit)?;
-    }
-    cluster.create_topics(&[RULES, UNREADABLE_RULES], 1)?;
+    cluster.create_topics_with(&[RULES], 1, &settings)?;
+    cluster.create_topics(&[UNREADABLE_RULES], 1)?;
     let any = Option::<Vec<u8>>::default_serde;
     if cluster.read(RULES, any(), any())?.is_empty() {
         let first = Rules {
