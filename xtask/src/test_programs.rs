@@ -143,8 +143,13 @@ impl Build {
         thread::scope(|scope| {
             let background = scope.spawn(|| self.run(|p| is_cpu_bound(p).then(|| run::with_low_priority(&command(p)))));
             let result = self.run(|p| (!is_cpu_bound(p)).then(|| command(p)));
-            let result = result.and(then());
-            result.and(background.join().map_err(|_| "the test runner panicked")?)
+            let results = [
+                result,
+                then(),
+                background.join().map_err(|_| "the test runner panicked")?,
+            ];
+            let errors = Vec::from_iter(results.into_iter().filter_map(Result::err));
+            errors.is_empty().then_some(()).ok_or_else(|| errors.join("; and "))
         })
     }
 
