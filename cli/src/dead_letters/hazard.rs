@@ -64,7 +64,10 @@ impl Hazard {
 
     pub(super) fn reason(self) -> &'static str {
         match self {
-            Self::NoSourceRecord => "the letter holds no source record, so there is nothing to send",
+            Self::NoSourceRecord => {
+                "the letter holds no source record, so there is nothing to send; publish the message of a source connector to its \
+                 system again"
+            }
             Self::PayloadOmitted => "the payload was omitted as too large; copy the record from its source offset",
             Self::RejectedBySink => {
                 "the target of a sink rejected the record; --force appends it to its topic again, where it overwrites \

@@ -34,7 +34,7 @@ fn text(letter: &Letter, values: bool) -> String {
             source.partition,
             source.offset
         ),
-        None => "not a dead letter: it has no source headers".to_owned(),
+        None => "no Kafka record: it is the message of a source connector, or not a dead letter".to_owned(),
     };
     let mut text = format!(
         "{}-{}  {}  key {}\n  from {source}\n  {}: {}\n",

@@ -196,7 +196,8 @@ impl KnownRules {
     /// Runs a check, and if it fails on the settings of an earlier round, again on new ones.
     fn check<T>(
         &mut self,
-        (name, now_ms): (&Arc<str>, i64),
+        name: &Arc<str>,
+        now_ms: i64,
         producer: &mut dyn Producer,
         check: impl Fn(&KnownTopic, &mut dyn Producer) -> Result<T>,
     ) -> Result<T> {
@@ -212,13 +213,14 @@ impl KnownRules {
     /// Fails with `Refused` if the topic rejects the record's key or timestamp.
     pub(super) fn check_content(
         &mut self,
-        (name, now_ms): (&Arc<str>, i64),
+        name: &Arc<str>,
+        now_ms: i64,
         record: &ProducerRecord<'_>,
         producer: &mut dyn Producer,
     ) -> Result<()> {
         // A writer that is not a stream thread has no clock.
         let (has_key, timestamp) = (record.key.is_some(), record.timestamp.filter(|_| now_ms > 0));
-        self.check((name, now_ms), producer, |topic, _| {
+        self.check(name, now_ms, producer, |topic, _| {
             topic.rules().check_content(name, has_key, timestamp, now_ms)?;
             topic.inferred.check(name, has_key, timestamp, now_ms)
         })
@@ -227,11 +229,12 @@ impl KnownRules {
     /// Fails with `Refused` if the record is too large. Returns its size if it has to be sent as a probe.
     pub(super) fn check_size(
         &mut self,
-        (name, now_ms): (&Arc<str>, i64),
+        name: &Arc<str>,
+        now_ms: i64,
         record: &ProducerRecord<'_>,
         producer: &mut dyn Producer,
     ) -> Result<Option<Size>> {
-        self.check((name, now_ms), producer, |topic, producer| {
+        self.check(name, now_ms, producer, |topic, producer| {
             topic.sizes.check((name, topic.rules()), record, producer)
         })
     }
@@ -239,11 +242,12 @@ impl KnownRules {
     /// Fails if retention can delete the results of a back-fill that has reached `time` at once.
     pub(super) fn check_retention(
         &mut self,
-        (name, now_ms): (&Arc<str>, i64),
+        name: &Arc<str>,
+        now_ms: i64,
         time: i64,
         producer: &mut dyn Producer,
     ) -> Result<()> {
-        self.check((name, now_ms), producer, |topic, _| {
+        self.check(name, now_ms, producer, |topic, _| {
             let rules = topic.rules();
             match rules.retention_ms.filter(|_| rules.is_expired(time, now_ms)) {
                 None => Ok(()),
@@ -267,6 +271,10 @@ impl KnownRules {
         }
     }
 
+    fn begin_inference(&mut self) {
+        (self.has_changed, self.has_inferred, self.running_since_ms) = (true, true, None);
+    }
+
     /// Learns from a broker's rejection. Returns whether a retry gets further without remembering the records.
     pub(super) fn learn(
         &mut self,
@@ -277,7 +285,7 @@ impl KnownRules {
         let Some(name) = rejected.first().map(|record| &record.partition.topic) else {
             return false;
         };
-        (self.has_changed, self.has_inferred, self.running_since_ms) = (true, true, None);
+        self.begin_inference();
         let topic = self.topics.entry(name.clone()).or_default();
         if topic.read(name, now_ms, &mut self.lookup, producer) && matches!(topic.settings, Settings::Read(_)) {
             return true;
@@ -290,7 +298,7 @@ impl KnownRules {
 
     /// Records that a topic has denied a write. Returns whether that is new.
     pub(super) fn deny(&mut self, name: &Arc<str>, error: &ClusterError) -> bool {
-        (self.has_changed, self.has_inferred, self.running_since_ms) = (true, true, None);
+        self.begin_inference();
         let inferred = &mut self.topics.entry(name.clone()).or_default().inferred;
         inferred.denial.replace(error.clone()).is_none()
     }

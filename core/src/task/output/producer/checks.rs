@@ -66,7 +66,7 @@ impl Output {
     fn check_unusual_content(&self, topic: &Arc<str>, record: &ProducerRecord<'_>) -> Result<()> {
         // A remembered record must recur to be forgotten, even if a rule covers it too.
         self.check_remembered(topic, record)?;
-        let checked = self.with_rules(|rules, now_ms, producer| rules.check_content((topic, now_ms), record, producer));
+        let checked = self.with_rules(|rules, now_ms, producer| rules.check_content(topic, now_ms, record, producer));
         checked.inspect_err(|error| {
             self.rejections.clear_suspect(topic, record);
             self.has_refused_timestamp.set(error.code == INVALID_TIMESTAMP);
@@ -83,7 +83,7 @@ impl Output {
     /// Fails if retention can delete the results of a task at once. The error is not of class `Refused`, so no handler skips it.
     #[cold]
     pub(in crate::task::output) fn check_retention(&self, topic: &Arc<str>, time: i64) -> Result<()> {
-        match self.with_rules(|rules, now_ms, producer| rules.check_retention((topic, now_ms), time, producer)) {
+        match self.with_rules(|rules, now_ms, producer| rules.check_retention(topic, now_ms, time, producer)) {
             Err(error) if error.class != ErrorClass::Fatal => self.track_error(Err(error)),
             checked => checked,
         }
@@ -97,7 +97,7 @@ impl Output {
     /// Fails with `Refused` if the record is known to be too large. Sends nothing.
     pub(in crate::task::output) fn check_size(&self, topic: &Arc<str>, record: &ProducerRecord<'_>) -> Result<()> {
         if record.payload_bytes() > Admission::UNCHECKED_BYTES {
-            self.with_rules(|rules, now_ms, producer| rules.check_size((topic, now_ms), record, producer))?;
+            self.with_rules(|rules, now_ms, producer| rules.check_size(topic, now_ms, record, producer))?;
         }
         Ok(())
     }
@@ -110,7 +110,7 @@ impl Output {
         record: &ProducerRecord<'_>,
     ) -> Result<bool> {
         self.check_remembered(topic, record)?;
-        let size = self.with_rules(|rules, now_ms, producer| rules.check_size((topic, now_ms), record, producer))?;
+        let size = self.with_rules(|rules, now_ms, producer| rules.check_size(topic, now_ms, record, producer))?;
         let Some(size) = size else { return Ok(false) };
         self.await_commit()?;
         self.ensure_begun()?;
