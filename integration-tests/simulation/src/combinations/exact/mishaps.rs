@@ -74,6 +74,7 @@ fn choose_output(plan: &Plan, is_corrected: bool) -> Result<Option<String>, Stri
         return Ok(None);
     };
     let driver = TopologyTestDriver::new(&topology).map_err(|error| error.to_string())?;
-    let piped = driver.pipe_at("stray", 0_i64, 0_i64, ORIGIN);
+    // A topology that sorts holds the record until the input ends.
+    let piped = (driver.pipe_at("stray", 0_i64, 0_i64, ORIGIN)).and_then(|_| driver.finish());
     Ok(Some(piped.err().map(|error| error.to_string()).unwrap_or_default()))
 }
