@@ -6,7 +6,7 @@
 //! A task that moves between two threads is briefly assigned to neither, and the receiving thread learns of the task
 //! only from its next heartbeat. After a change, the assignment is therefore *stable* only when all members have
 //! settled, and each has then completed another heartbeat without a change. A single member only has to settle.
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, time::Duration};
 
 use crate::{
     cluster::{TaskId, internal::TaskLists},
@@ -100,10 +100,18 @@ impl Assignment {
     }
 
     /// Returns whether a heartbeat that the member sent at `since_ms` or later has succeeded.
-    pub(crate) fn is_confirmed_since(&self, member: u64, since_ms: i64) -> bool {
+    fn is_confirmed_since(&self, member: u64, since_ms: i64) -> bool {
         self.confirmed_ms
             .iter()
             .any(|(id, at_ms)| *id == member && *at_ms >= since_ms)
+    }
+
+    /// Returns how long ago the member sent its last successful heartbeat. A clock that was set back counts too.
+    pub(crate) fn unconfirmed_for(&self, member: u64, now_ms: i64) -> Duration {
+        let confirmed = self.confirmed_ms.iter().find(|(id, _)| *id == member);
+        confirmed.map_or(Duration::MAX, |(_, at_ms)| {
+            Duration::from_millis(now_ms.abs_diff(*at_ms))
+        })
     }
 
     /// Returns whether the task is active on this instance, as confirmed by a heartbeat sent at `since_ms` or later.

@@ -50,6 +50,8 @@ pub(crate) struct Queries {
     pub(crate) views: Arc<Views>,
     pub(crate) owners: Arc<PartitionOwners>,
     state: Arc<StateMachine>,
+    /// After this long without a heartbeat, other instances may have the tasks.
+    session_timeout: std::time::Duration,
     #[cfg(feature = "http")]
     slow_hosts: routing::SlowHosts,
     /// The time in milliseconds since the epoch.
@@ -79,6 +81,7 @@ impl Queries {
             views: instance.views.clone(),
             owners: instance.owners.clone(),
             state: instance.state.clone(),
+            session_timeout: config.group.session_timeout(),
             #[cfg(feature = "http")]
             slow_hosts: routing::SlowHosts::default(),
             wall_ms: Box::new(wall_ms),

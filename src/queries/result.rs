@@ -17,6 +17,9 @@ pub enum Freshness {
     Current,
     /// The result comes from a standby replica. The duration is the time since the replica was last at the end of its
     /// changelog, or `None` if it has never caught up.
+    ///
+    /// An active task counts as a copy too once no heartbeat has succeeded for a session timeout, because it may have
+    /// moved. The duration is then the time since the last one.
     Copy(Option<Duration>),
 }
 

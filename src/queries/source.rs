@@ -8,8 +8,8 @@ use super::{
     search::Search,
 };
 use crate::{
-    clock::before,
     cluster::TaskId,
+    config::KAFKA_SESSION_TIMEOUT,
     dsl::{
         internal::IntoOrdered,
         store::QueryKey,
@@ -263,7 +263,13 @@ impl Source {
             // Check the assignment too, because a busy stream thread learns late that it has lost a task.
             Role::Active(member) => {
                 let assignment = self.queries.owners.assignment();
-                assignment.is_active_on(task, member).then_some(Freshness::Current)
+                let age = assignment.unconfirmed_for(member, (self.queries.wall_ms)());
+                assignment
+                    .is_active_on(task, member)
+                    .then_some(match age < self.queries.session_timeout {
+                        true => Freshness::Current,
+                        false => Freshness::Copy(Some(age)),
+                    })
             }
             Role::Standby(caught_up_ms) => self.reads_standbys().then(|| {
                 let behind = caught_up_ms.map(|at| (self.queries.wall_ms)().saturating_sub(at));
@@ -285,14 +291,21 @@ impl Source {
         }
     }
 
-    /// Applies `max_staleness` to an active task, by requiring a recent successful heartbeat. Without this check, an
-    /// instance that is frozen or cut off from the brokers would keep serving a task that was reassigned.
+    /// Limits how long an active task is served without a successful heartbeat. The instance cannot tell an outage of the
+    /// coordinator from its own isolation, in which the task has moved on.
     fn check_ownership(&self, partition: i32, member: u64) -> Result<()> {
-        let Some(bound) = self.max_staleness.map(|bound| bound.max(MIN_OWNERSHIP_TIMEOUT)) else {
-            return Ok(());
+        let bound = match self.max_staleness {
+            Some(bound) => bound.max(MIN_OWNERSHIP_TIMEOUT),
+            None if self.allows_standbys => return Ok(()),
+            None => KAFKA_SESSION_TIMEOUT.max(self.queries.session_timeout),
         };
-        let since_ms = before((self.queries.wall_ms)(), bound);
-        if self.queries.owners.assignment().is_confirmed_since(member, since_ms) {
+        if self
+            .queries
+            .owners
+            .assignment()
+            .unconfirmed_for(member, (self.queries.wall_ms)())
+            <= bound
+        {
             return Ok(());
         }
         Err(self.retry_error(format!(

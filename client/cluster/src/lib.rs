@@ -106,6 +106,12 @@ impl ClusterError {
         Self { class, ..self }
     }
 
+    /// Returns whether a broker could not be reached. The client logs that itself, once for all requests.
+    #[doc(hidden)]
+    pub fn is_unreachable(&self) -> bool {
+        [codes::NOT_SENT, codes::LOST, codes::TIMED_OUT].contains(&self.code)
+    }
+
     /// Sets the partition that the error concerns.
     #[doc(hidden)]
     pub fn at(self, partition: TopicPartition) -> Self {
@@ -366,6 +372,11 @@ pub trait Admin: Send {
     #[doc(hidden)]
     fn log_end_offsets(&mut self, partitions: &[TopicPartition], timeout: Duration) -> Result<Vec<i64>> {
         self.high_watermarks(partitions, timeout)
+    }
+    /// Returns whether this client has seen any of the partitions change its leader so recently. It sends no request.
+    #[doc(hidden)]
+    fn has_new_leader(&self, _partitions: &[TopicPartition], _within: Duration) -> bool {
+        false
     }
 
     /// Returns the first offset of each partition with a timestamp at or after `since_ms` (milliseconds since the

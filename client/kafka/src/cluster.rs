@@ -231,7 +231,9 @@ impl KafkaCluster {
                 let consumer_settings = consumer::Settings::from_properties(&properties)?;
                 let timeout = |prefix| Settings::request_timeout_of(&properties, prefix);
                 RecordClient::Native {
-                    consumers: shared.with_request_timeout(timeout("consumer.")? + consumer_settings.max_wait()),
+                    consumers: shared
+                        .with_request_timeout(timeout("consumer.")?)
+                        .waiting(consumer_settings.max_wait()),
                     consumer_settings,
                     producers: shared.with_request_timeout(timeout("producer.")?),
                     producer_settings: producer::Settings::from_properties(&properties)?,
@@ -312,7 +314,7 @@ impl Cluster for KafkaCluster {
                 ..
             } => {
                 let settings = consumer_settings.for_listener();
-                let shared = consumers.with_request_timeout(consumers.request_timeout() + settings.max_wait());
+                let shared = consumers.waiting(settings.max_wait());
                 Ok(Box::new(NativeConsumer::new(shared, config, settings, waker)))
             }
         }

@@ -465,7 +465,10 @@ impl Producer for MemoryProducer {
             self.open_transaction()?;
             self.end_step = Some(EndStep::Flush(offsets.into(), group.clone()));
         }
-        let outcome = self.advance_commit_or_abort(true);
+        let outcome = self.advance_commit_or_abort(true).map_err(|error| match error.code {
+            ILLEGAL_GENERATION => error.of_class(ErrorClass::Retry),
+            _ => error,
+        });
         self.store_failure(outcome)
     }
 

@@ -2,6 +2,7 @@
 //!
 //! This module is free of I/O. `runtime::control::leader` looks up and creates the topics.
 mod balance;
+mod endpoints;
 mod group;
 mod handover;
 mod payload;
@@ -14,6 +15,7 @@ mod threads;
 
 use std::collections::BTreeMap;
 
+pub use endpoints::endpoints;
 pub use payload::{Instructions, PayloadError, Position, Subscription};
 pub use plan::plan;
 
@@ -43,6 +45,8 @@ pub struct Settings {
     pub spread_over: Vec<String>,
     /// The interval of rebalances that check whether replicas have caught up (`probing.rebalance.interval.ms`).
     pub probing_interval_ms: i64,
+    /// Until this wall-clock time, a process that has left may return, so its replicas are not replaced.
+    pub replace_replicas_at_ms: i64,
 }
 
 /// The assignment of a whole group.

@@ -3,6 +3,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::{
     Instructions, Plan, Settings, TaskFacts,
+    endpoints::add_endpoints,
     group::{Group, Task},
     handover::hand_over,
     placement::place_tasks,
@@ -10,7 +11,7 @@ use super::{
     threads::{MemberTasks, assign_members},
 };
 use crate::{
-    cluster::{QueryEndpoint, TaskId, TopicPartition, internal::classic::JoinedMember},
+    cluster::{TaskId, TopicPartition, internal::classic::JoinedMember},
     dsl::internal::IntoOrdered,
 };
 
@@ -65,16 +66,21 @@ fn assign(
         .any(|task| task.end.is_none() && !task.changelogs.is_empty());
     let tasks = group.tasks(tasks);
     let (placements, loads) = place_tasks(group, &tasks, settings.acceptable_lag, sticky);
-    let standbys = assign_standbys(group, &tasks, &placements, loads, settings, sticky);
+    let mut standbys = assign_standbys(group, &tasks, &placements, loads, settings, sticky);
+    let is_deferred = wall_ms < settings.replace_replicas_at_ms && standbys.defer_replacements(group, &tasks, settings);
     let member_tasks = assign_members(group, &tasks, &placements, &standbys, sticky);
     add_tasks(&mut assignments, group, &tasks, member_tasks);
     // One member is enough to trigger the probing rebalance. If all members rejoin immediately, none is needed.
-    if (sticky || standbys.has_pending_moves)
+    let probe_ms = (sticky || standbys.has_pending_moves).then(|| wall_ms.saturating_add(settings.probing_interval_ms));
+    if let Some(at_ms) = probe_ms
+        .into_iter()
+        .chain(is_deferred.then_some(settings.replace_replicas_at_ms))
+        .min()
         && let Some(assignment) = assignments
             .iter_mut()
             .find(|assignment| assignment.join_again_ms.is_none())
     {
-        assignment.join_again_ms = Some(wall_ms.saturating_add(settings.probing_interval_ms));
+        assignment.join_again_ms = Some(at_ms);
     }
     assignments
 }
@@ -108,29 +114,6 @@ fn add_tasks(assignments: &mut [Instructions], group: &Group<'_>, tasks: &[Task<
         }
     }
     assignments.iter_mut().for_each(|assignment| assignment.standby.sort());
-}
-
-fn add_endpoints(assignments: &mut [Instructions], group: &Group<'_>) {
-    let mut endpoints = BTreeMap::<&(String, u16), QueryEndpoint>::new();
-    for (member, assignment) in group.members.iter().zip(assignments.iter()) {
-        let Some(address) = &member.subscription.endpoint else {
-            continue;
-        };
-        let endpoint = endpoints.entry(address).or_insert_with(|| QueryEndpoint {
-            host: address.0.clone(),
-            port: address.1,
-            ..QueryEndpoint::default()
-        });
-        let partitions = |tasks: &[(TaskId, Vec<TopicPartition>)]| -> Vec<TopicPartition> {
-            tasks.iter().flat_map(|(_, inputs)| inputs.clone()).collect()
-        };
-        endpoint.active.extend(partitions(&assignment.active));
-        endpoint.standby.extend(partitions(&assignment.standby));
-    }
-    let endpoints: Vec<QueryEndpoint> = endpoints.into_values().collect();
-    assignments
-        .iter_mut()
-        .for_each(|assignment| assignment.endpoints.clone_from(&endpoints));
 }
 
 /// Returns whether `member` should run the task as a standby while it waits for the owner to revoke the task. This

@@ -68,6 +68,37 @@ pub(super) fn assign_standbys(
     layout.interim_standbys(settings.acceptable_lag, warmups)
 }
 
+impl Standbys {
+    /// If a task lacks a replica, removes those that would be copied from scratch. Returns whether there were any.
+    ///
+    /// A process without any state still gets its replicas: it is new, or is the one that has returned without its state.
+    pub(super) fn defer_replacements(&mut self, group: &Group<'_>, tasks: &[Task<'_>], settings: &Settings) -> bool {
+        let wanted = (1 + settings.standbys).min(group.processes.len());
+        let copies = |task: &Task<'_>| task.progress.iter().filter(|progress| progress.on_disk).count();
+        if settings.standbys == 0 || !tasks.iter().any(|task| (1..wanted).contains(&copies(task))) {
+            return false;
+        }
+        let has_state = |process: usize| {
+            tasks
+                .iter()
+                .any(|task| task.progress.get(process).is_some_and(|p| p.on_disk))
+        };
+        let is_established = Vec::from_iter((0..group.processes.len()).map(has_state));
+        let mut is_deferred = false;
+        for task in tasks {
+            let is_costly = |process: &mut usize| {
+                let progress = task.progress.get(*process).zip(is_established.get(*process));
+                progress
+                    .is_some_and(|(p, is_established)| *is_established && !p.on_disk && p.lag > settings.acceptable_lag)
+            };
+            if let Some(processes) = self.processes_by_task.get_mut(&task.id) {
+                is_deferred |= processes.extract_if(.., is_costly).count() > 0;
+            }
+        }
+        is_deferred
+    }
+}
+
 impl Layout<'_> {
     /// Adds one standby to each task, preferring different tags, then the lowest lag, then the lowest load.
     fn add_standby_per_task(&mut self) {

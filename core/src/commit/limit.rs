@@ -173,6 +173,7 @@ pub struct TransactionLimit {
     /// The time of the first record of the transaction that is being committed, and when its commit began.
     committing: Option<(Option<Duration>, Duration)>,
     expires_at: Option<Duration>,
+    is_excused: bool,
 }
 
 impl TransactionLimit {
@@ -213,7 +214,8 @@ impl TransactionLimit {
     }
 
     pub fn committed(&mut self, now: Duration) {
-        let Some((_, since)) = self.committing.take() else {
+        let is_excused = std::mem::take(&mut self.is_excused);
+        let Some((_, since)) = self.committing.take().filter(|_| !is_excused) else {
             return;
         };
         let duration = now.saturating_sub(since);
@@ -232,6 +234,11 @@ impl TransactionLimit {
         }
     }
 
+    /// Ignores the duration of the commit or abort that ends next, because its size has not caused it.
+    pub fn excuse(&mut self) {
+        self.is_excused = true;
+    }
+
     /// Forgets all uncommitted work.
     pub fn aborted(&mut self, total_sent: u64, now: Duration) {
         self.add(0, total_sent, now);
@@ -239,7 +246,8 @@ impl TransactionLimit {
             (Some((began, _)), _) => (began, self.sent.committing),
             (None, began) => (began, self.sent.open),
         };
-        let is_slow = now.saturating_sub(began.unwrap_or(now)) > self.timeout / 2 && sent > 0;
+        let is_excused = std::mem::take(&mut self.is_excused);
+        let is_slow = now.saturating_sub(began.unwrap_or(now)) > self.timeout / 2 && sent > 0 && !is_excused;
         self.update_expiry(is_slow, now);
         for bound in [&mut self.processed, &mut self.sent] {
             bound.open = 0;
@@ -332,6 +340,16 @@ mod tests {
         let mut thread = Thread::new();
         thread.run(1, |_| 60_000);
         assert_eq!(thread.run(100, |_| 20).last(), Some(&UNLIMITED_SIZE));
+    }
+
+    #[test]
+    fn a_failed_connection_does_not_shrink_transactions() {
+        for duration in [9_000, 60_000] {
+            let mut thread = Thread::new();
+            thread.limit.excuse();
+            thread.run(1, |_| duration);
+            assert_eq!(thread.run(5, |_| 20), [UNLIMITED_SIZE; 5]);
+        }
     }
 
     #[test]

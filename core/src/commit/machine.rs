@@ -9,7 +9,7 @@ use super::{
     Attempt, CommitIo,
     classify::{FailedStep, Recovery, is_stale_epoch, recovery_for},
 };
-use crate::cluster::internal::codes::{ILLEGAL_GENERATION, TIMED_OUT, UNKNOWN_MEMBER_ID, UNSTABLE_OFFSET_COMMIT};
+use crate::cluster::internal::codes::{TIMED_OUT, UNKNOWN_MEMBER_ID, UNSTABLE_OFFSET_COMMIT};
 use crate::{
     cluster::{
         ClusterError, ErrorClass, OffsetToCommit,
@@ -59,7 +59,7 @@ enum State {
     Idle,
     Flush,
     SendOffsets,
-    AwaitOffsets(RequestId, GroupIdentity),
+    AwaitOffsets(RequestId),
     Transaction,
     Renew,
     Init,
@@ -83,22 +83,18 @@ pub struct CommitMachine {
     settings: Settings,
     state: State,
     attempt: Attempt,
-    /// The group identity of a transactional commit. It is read once, because the producer keeps the arguments of the
-    /// first `poll_commit` call until the commit ends.
+    /// The group identity that the offsets were sent with. The producer keeps it until the coordinator rejects it.
     identity: Option<GroupIdentity>,
     pending_outcome: PendingOutcome,
     retry_at: Option<Duration>,
     deadline: Option<Duration>,
-    /// Whether a commit that was rejected for a stale epoch has had its one retry with the current epoch.
-    refreshed_epoch: bool,
-    /// The number of `ILLEGAL_GENERATION` errors in this commit.
+    /// How often this commit was rejected for an outdated generation or member epoch.
     generation_retries: u32,
     /// Whether the last read-back of this commit found the offsets held by an open transaction.
     offsets_are_unstable: bool,
 }
 
-/// How often an offset commit is retried after `ILLEGAL_GENERATION`. The coordinator announces a new generation to all
-/// members together, so this member should learn it soon.
+/// The coordinator announces a new generation to all members together, so this member should learn it soon.
 const MAX_GENERATION_RETRIES: u32 = 20;
 
 impl CommitMachine {
@@ -111,7 +107,6 @@ impl CommitMachine {
             pending_outcome: PendingOutcome::Ready,
             retry_at: None,
             deadline: None,
-            refreshed_epoch: false,
             generation_retries: 0,
             offsets_are_unstable: false,
         }
@@ -124,6 +119,15 @@ impl CommitMachine {
     /// Returns whether records are in flight and no offsets have been sent yet.
     pub fn is_flushing(&self) -> bool {
         matches!(self.state, State::Flush)
+    }
+
+    /// Returns whether a producer is being initialized, and no work depends on the outcome.
+    pub fn is_starting_over(&self) -> bool {
+        let may_have_committed = matches!(
+            self.pending_outcome,
+            PendingOutcome::Committed | PendingOutcome::ReadBack(_)
+        );
+        matches!(self.state, State::Renew | State::Init) && !may_have_committed
     }
 
     /// Returns the offsets and the identity of a transaction that is being committed and has had no error.
@@ -155,7 +159,6 @@ impl CommitMachine {
     pub fn start_commit(&mut self, attempt: Attempt) {
         self.attempt = attempt;
         self.identity = None;
-        self.refreshed_epoch = false;
         self.generation_retries = 0;
         self.offsets_are_unstable = false;
         self.enter(if self.settings.exactly_once {
@@ -208,7 +211,7 @@ impl CommitMachine {
                 State::Idle => Progress::Finish(Outcome::Ready),
                 State::Flush => self.flush(io),
                 State::SendOffsets => self.send_offsets(io),
-                State::AwaitOffsets(id, _) => self.await_offsets(io, *id),
+                State::AwaitOffsets(id) => self.await_offsets(io, *id),
                 State::Transaction => self.commit_transaction(io),
                 State::Renew => self.renew(io),
                 State::Init => self.init(io),
@@ -316,12 +319,12 @@ impl CommitMachine {
             return Progress::Error(FailedStep::Offsets, not_a_member());
         };
         let id = io.send(GroupRequest::CommitOffsets {
-            identity: identity.clone(),
+            identity: self.identity.insert(identity).clone(),
             offsets: self.attempt.offsets().to_vec(),
         });
         fail_point("commit.in_flight");
         // `enter` would reset the timeout, which covers all retries.
-        self.state = State::AwaitOffsets(id, identity);
+        self.state = State::AwaitOffsets(id);
         Progress::Wait
     }
 
@@ -332,26 +335,8 @@ impl CommitMachine {
                 fail_point("commit.answered");
                 Progress::Finish(Outcome::Committed)
             }
-            // A classic group advances its generation just before the members receive their JoinGroup responses. This
-            // member still owns its tasks, so retry the commit until the member knows the new generation.
-            Some(Err(e)) if e.code == ILLEGAL_GENERATION && self.generation_retries < MAX_GENERATION_RETRIES => {
-                self.generation_retries += 1;
-                let class = ErrorClass::Retry;
-                Progress::Error(FailedStep::Offsets, ClusterError { class, ..e })
-            }
-            Some(Err(e)) => {
-                let sent_as = match &self.state {
-                    State::AwaitOffsets(_, identity) => Some(identity),
-                    _ => None,
-                };
-                // The member epoch advanced while the request was in flight. If a task had moved, the caller would have
-                // been notified before that. So the member still owns its tasks, and can resend the same offsets.
-                if is_stale_epoch(&e) && !self.refreshed_epoch && io.identity().as_ref() != sent_as {
-                    self.refreshed_epoch = true;
-                    return Progress::Next(State::SendOffsets);
-                }
-                Progress::Error(FailedStep::Offsets, e)
-            }
+            Some(Err(e)) if is_stale_epoch(&e) => self.retry_in_new_generation(io, FailedStep::Offsets, e),
+            Some(Err(e)) => Progress::Error(FailedStep::Offsets, e),
         }
     }
 
@@ -381,7 +366,27 @@ impl CommitMachine {
                 self.pending_outcome = PendingOutcome::Committed;
                 Progress::Next(State::Renew)
             }
+            // Any other class means that the producer has given up the transaction.
+            Err(e) if is_stale_epoch(&e) && e.class == ErrorClass::Retry => {
+                self.retry_in_new_generation(io, FailedStep::Transaction, e)
+            }
             Err(e) => Progress::Error(FailedStep::Transaction, e),
+        }
+    }
+
+    /// Sends the offsets again with the current identity, as soon as the member knows it.
+    ///
+    /// The member still owns their tasks: it rejoins without them only after this commit has ended or was abandoned.
+    fn retry_in_new_generation(&mut self, io: &dyn CommitIo, step: FailedStep, error: ClusterError) -> Progress {
+        self.generation_retries += 1;
+        let is_known = self.identity.take() != io.identity();
+        match step {
+            _ if self.generation_retries > MAX_GENERATION_RETRIES => {
+                Progress::Error(step, error.of_class(ErrorClass::Migrated))
+            }
+            _ if !is_known => Progress::Error(step, error.of_class(ErrorClass::Retry)),
+            FailedStep::Transaction => Progress::Next(State::Transaction),
+            _ => Progress::Next(State::SendOffsets),
         }
     }
 

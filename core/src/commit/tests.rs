@@ -199,7 +199,7 @@ fn at_least_once_retries_offsets_after_a_lost_response() {
 }
 
 #[test]
-fn at_least_once_retries_once_with_the_current_epoch() {
+fn at_least_once_retries_with_the_current_epoch() {
     let mut s = Script {
         responses: [Err(error(ErrorClass::Migrated, 113)), Ok(GroupResponse::CommitOffsets)].into(),
         epochs: [Some(7)].into(),
@@ -214,23 +214,36 @@ fn at_least_once_retries_once_with_the_current_epoch() {
 }
 
 #[test]
-fn at_least_once_reports_migrated_if_the_epoch_stays_stale() {
-    let mut s = script().on_request([Err(error(ErrorClass::Migrated, 113))]);
-    assert!(matches!(commit(false, &mut s), Outcome::Migrated(_)));
-    assert_eq!(s.calls, ["flush", "offsets 2 as epoch 7"]);
+fn both_kinds_of_commit_wait_for_a_new_generation_but_not_for_ever() {
+    for (exactly_once, code) in [(false, 22), (false, 113), (true, 22)] {
+        let rejected = |times| match exactly_once {
+            true => script().on_commit((0..times).map(|_| Err(error(ErrorClass::Retry, code)))),
+            false => {
+                let errors = (0..times).map(|_| Err(error(ErrorClass::Migrated, code)));
+                script().on_request(errors.chain([Ok(GroupResponse::CommitOffsets)]))
+            }
+        };
+        let mut s = rejected(2);
+        assert!(matches!(commit(exactly_once, &mut s), Outcome::Committed));
+        assert!(!s.calls.contains(&"renew".into()), "{:?}", s.calls);
+        assert!(matches!(commit(exactly_once, &mut rejected(30)), Outcome::Migrated(_)));
+    }
 }
 
 #[test]
-fn at_least_once_retries_offsets_after_illegal_generation() {
-    let rejected = || Err(error(ErrorClass::Migrated, 22));
-    let mut s = script().on_request([rejected(), rejected(), Ok(GroupResponse::CommitOffsets)]);
-    assert!(matches!(commit(false, &mut s), Outcome::Committed));
-    assert_eq!(s.calls.len(), 4, "{:?}", s.calls);
-    let mut s = script().on_request((0..30).map(|_| rejected()));
-    assert!(
-        matches!(commit(false, &mut s), Outcome::Migrated(_)),
-        "another process has joined as this member"
-    );
+fn a_transaction_continues_in_the_new_generation_unless_its_producer_has_given_it_up() {
+    for class in [ErrorClass::Retry, ErrorClass::Migrated] {
+        let (mut s, mut m) = (
+            script().on_commit([Ok(Step::Pending), Err(error(class, 22))]),
+            machine(true),
+        );
+        m.start_commit(Attempt::new(vec![offset(0, 10)]));
+        assert!(matches!(m.step(&mut s, Duration::ZERO), CommitStep::Pending { .. }));
+        s.epochs = [Some(8)].into();
+        let is_committed = matches!(run(&mut m, &mut s), Outcome::Committed);
+        assert_eq!(is_committed, class == ErrorClass::Retry);
+        assert_eq!(s.calls.contains(&"commit 1 as epoch 8".into()), is_committed);
+    }
 }
 
 #[test]

@@ -28,7 +28,7 @@ use crate::{
         internal::{
             TaskLists, Waker,
             classic::{ClassicIdentity, ClassicMember, ClassicRequest, ClassicResponse, JoinGroup},
-            codes::{FENCED_INSTANCE_ID, INVALID_SESSION_TIMEOUT},
+            codes::{FENCED_INSTANCE_ID, INVALID_SESSION_TIMEOUT, UNKNOWN_SERVER_ERROR},
             derivation::all_inputs,
         },
     },
@@ -63,6 +63,8 @@ const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(10);
 /// How many times a member rejoins after an assignment that does not match its topology, before it fails. A mismatch
 /// can be transient: a static member first inherits an old assignment, or a broker does not know a new topic yet.
 const MAX_REJOINS: u32 = 3;
+/// With the subscriptions, assignments of this size can exceed the brokers' default limit for a group, 1 MiB.
+const LARGE_ASSIGNMENT_BYTES: usize = 512 << 10;
 
 /// The state that all members of this process share.
 struct ClassicParts {
@@ -118,6 +120,10 @@ struct Member {
     verification: Option<Result<(), ClusterError>>,
     /// The number of consecutive assignments that did not match this topology.
     rejections: u32,
+    /// The size of the assignments in the request in flight.
+    assignment_bytes: usize,
+    /// How often in a row the coordinator could not store large assignments.
+    failed_syncs: u32,
     address_checked: bool,
     monitor: StatusMonitor,
     heartbeats: Heartbeats,
@@ -203,7 +209,8 @@ impl ClassicControl {
     fn check_handover(&self, now: Now) -> Option<Duration> {
         let b = &self.parts.blueprint;
         let deadline = self.parts.handover_deadline.filter(|_| !b.stop.requested())?;
-        let tasks = self.members.iter().flat_map(|m| &m.membership.target().active);
+        let confirmed = self.members.iter().filter(|m| !m.membership.is_unconfirmed());
+        let tasks = confirmed.flat_map(|m| &m.membership.target().active);
         let tasks = tasks
             .filter(|task| self.parts.stateful.contains(&task.subtopology))
             .count();
@@ -289,6 +296,8 @@ impl ClassicControl {
             unverified: None,
             verification: None,
             rejections: 0,
+            assignment_bytes: 0,
+            failed_syncs: 0,
             address_checked: false,
             monitor: StatusMonitor::default(),
             heartbeats: Heartbeats::default(),
@@ -348,6 +357,7 @@ impl ClassicControl {
         let Some(member) = members.get_mut(index) else { return };
         let response = member.client.poll();
         let response = response.map(|response| member.monitor.retry_server_error(response, now.elapsed));
+        let response = response.map(|response| member.check_group_size(response));
         if let Some(response) = &response {
             outage.record_result(&parts.blueprint.state, response.as_ref().err(), now.elapsed);
         }
@@ -355,7 +365,7 @@ impl ClassicControl {
             Some(response) => response
                 .map(|response| member.convert_response(response, parts, leader, now))
                 .transpose(),
-            None => member.take_verified_response(parts, now),
+            None => member.take_verified_response(parts, leader, now),
         };
         let actions = member.membership.step(millis(now.elapsed), response);
         let membership = &member.membership;
@@ -376,6 +386,7 @@ impl ClassicControl {
                         });
                     }
                     member.heartbeats.sent_ms = now.wall_ms;
+                    member.assignment_bytes = request.assignments.iter().map(|(_, bytes)| bytes.len()).sum();
                     member.client.send(ClassicRequest::Sync(request));
                 }
                 ClassicAction::Beat(identity) => {
@@ -395,6 +406,8 @@ impl ClassicControl {
                 ClassicAction::Left => member.end(parts),
             }
         }
+        // After `Lost`, so that the thread does not resume tasks that it is about to drop.
+        member.link.publish_unconfirmed(member.membership.is_unconfirmed());
         if let Some(error) = member.monitor.take_expired(now.elapsed, &parts.blueprint.config) {
             member.link.notify(ToThread::Failed(error));
         }
@@ -461,6 +474,7 @@ impl Member {
         let reads = owned.active.iter().filter_map(|task| self.inputs.get(task));
         let mut tags = config.client_tags.clone();
         tags.push((FINGERPRINT_TAG.to_owned(), parts.fingerprint.clone()));
+        tags.push((Subscription::DESCRIBES_TAG.to_owned(), String::new()));
         if parts.handover_deadline.is_some() {
             tags.push((Subscription::CLOSING_TAG.to_owned(), String::new()));
         }
@@ -476,6 +490,23 @@ impl Member {
             tags,
         };
         or_fatal(subscription.encode())
+    }
+
+    /// Fails the leader if the coordinator keeps failing to store the group. It gives no reason, and rebalances again.
+    fn check_group_size<T>(&mut self, response: Result<T, ClusterError>) -> Result<T, ClusterError> {
+        let bytes = std::mem::take(&mut self.assignment_bytes);
+        response.map_err(|error| {
+            let may_be_too_large = error.code == UNKNOWN_SERVER_ERROR && bytes > LARGE_ASSIGNMENT_BYTES;
+            self.failed_syncs += u32::from(may_be_too_large);
+            if !may_be_too_large || self.failed_syncs < MAX_REJOINS {
+                return error;
+            }
+            let message = format!(
+                "the coordinator cannot store the group, whose assignments have {bytes} bytes: raise max.message.bytes of the \
+                 topic __consumer_offsets, or use fewer stream threads ({error})"
+            );
+            ClusterError::new(ErrorClass::Fatal, error.code, message)
+        })
     }
 
     fn leave(&mut self, identity: ClassicIdentity) {
@@ -509,7 +540,7 @@ impl Member {
                     self.unverified = Some(instructions);
                     return None;
                 }
-                instructions => Response::Synced(instructions.map(|i| self.apply_assignment(i, parts, now))),
+                instructions => Response::Synced(instructions.map(|i| self.apply_assignment(i, parts, leader, now))),
             },
             ClassicResponse::Beaten => Response::Beaten,
             ClassicResponse::Left => Response::Left,
@@ -519,11 +550,16 @@ impl Member {
     }
 
     /// Returns the response to the last sync, once its assignment has been verified.
-    fn take_verified_response(&mut self, parts: &ClassicParts, now: Now) -> Option<Result<Response, ClusterError>> {
+    fn take_verified_response(
+        &mut self,
+        parts: &ClassicParts,
+        leader: &LeaderHandle,
+        now: Now,
+    ) -> Option<Result<Response, ClusterError>> {
         let verification = self.verification.take()?;
         let instructions = self.unverified.take()?;
         let Err(error) = verification else {
-            let assigned = self.apply_assignment(instructions, parts, now);
+            let assigned = self.apply_assignment(instructions, parts, leader, now);
             return Some(Ok(Response::Synced(Some(assigned))));
         };
         if is_rejection(&error) && self.rejections < MAX_REJOINS {
@@ -537,8 +573,14 @@ impl Member {
         Some(Ok(Response::Synced(None)))
     }
 
-    fn apply_assignment(&mut self, instructions: Instructions, parts: &ClassicParts, now: Now) -> Assigned {
-        self.rejections = 0;
+    fn apply_assignment(
+        &mut self,
+        instructions: Instructions,
+        parts: &ClassicParts,
+        leader: &LeaderHandle,
+        now: Now,
+    ) -> Assigned {
+        (self.rejections, self.failed_syncs) = (0, 0);
         self.handle_status(&instructions, now);
         self.revoke_changed_tasks(&instructions);
         // A restarted static member inherits an assignment with its old endpoint. Rejoin to announce the new endpoint.
@@ -551,7 +593,10 @@ impl Member {
         {
             self.membership.join_again();
         }
-        parts.blueprint.owners.set_endpoints(instructions.endpoints);
+        match instructions.omits_endpoints {
+            true => leader.send(ToLeader::FindEndpoints),
+            false => parts.blueprint.owners.set_endpoints(instructions.endpoints),
+        }
         let tasks = TaskLists {
             active: instructions.active.iter().map(|(task, _)| *task).collect(),
             standby: instructions.standby.iter().map(|(task, _)| *task).collect(),

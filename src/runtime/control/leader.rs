@@ -17,7 +17,7 @@ use super::{
     status::{NOT_CREATED, UNAUTHORIZED},
 };
 use crate::{
-    assignor::{Instructions, PayloadError, Settings, TaskFacts, plan},
+    assignor::{Instructions, PayloadError, Settings, Subscription, TaskFacts, endpoints, plan},
     clock::Now,
     cluster::{
         Admin, ClusterError, ErrorClass, GroupAdmin, Isolation, TaskId, TopicInfo, TopicPartition,
@@ -46,6 +46,8 @@ const BACKOFF: Duration = Duration::from_millis(100);
 const DEGRADED_INTERVAL: Duration = Duration::from_millis(500);
 /// The interval at which failed topic creation is retried.
 const CREATE_RETRY_INTERVAL: Duration = Duration::from_secs(10);
+/// How long the replicas of an instance that has left are not replaced, because it may be restarting.
+const RESTART_TIME_MS: i64 = 60_000;
 /// TOPIC_AUTHORIZATION_FAILED, CLUSTER_AUTHORIZATION_FAILED.
 const AUTHORIZATION_ERRORS: [i32; 2] = [29, 31];
 
@@ -68,6 +70,8 @@ pub(super) enum ToLeader {
         member: u64,
         instructions: Box<Instructions>,
     },
+    /// Derives the query endpoints from the group's description, because an assignment has omitted them.
+    FindEndpoints,
     /// No member of this process is the leader.
     StopWatching,
     Stop,
@@ -143,6 +147,9 @@ pub(crate) struct GroupLeader {
     control: Arc<dyn Waker>,
     planning: Option<PendingAssignment>,
     watching: Option<TopicWatch>,
+    find_endpoints_at: Option<Duration>,
+    /// The processes of the last assignment that this process has computed, without those that were closing.
+    processes: Option<BTreeSet<[u8; 16]>>,
 }
 
 impl GroupLeader {
@@ -168,12 +175,15 @@ impl GroupLeader {
                 acceptable_lag: i64::try_from(group.acceptable_recovery_lag).unwrap_or(i64::MAX),
                 spread_over: group.standby_tags.clone(),
                 probing_interval_ms: super::millis(group.probing_interval),
+                replace_replicas_at_ms: i64::MIN,
             },
             requests,
             responses,
             control,
             planning: None,
             watching: None,
+            find_endpoints_at: None,
+            processes: None,
         };
         let handle = LeaderHandle {
             requests: to_leader,
@@ -207,7 +217,8 @@ impl GroupLeader {
                     let result = self.verify(&instructions);
                     self.respond(FromLeader::Verified { member, result });
                 }
-                Ok(ToLeader::StopWatching) => self.watching = None,
+                Ok(ToLeader::FindEndpoints) => self.find_endpoints_at = Some(now.elapsed),
+                Ok(ToLeader::StopWatching) => (self.watching, self.processes) = (None, None),
                 Ok(ToLeader::Stop) | Err(TryRecvError::Disconnected) => return Next::Stopped,
                 Err(TryRecvError::Empty) => break,
             }
@@ -216,10 +227,19 @@ impl GroupLeader {
             self.plan(planning, now);
         }
         self.check_topics(now);
+        if self.find_endpoints_at.take_if(|at| *at <= now.elapsed).is_some() {
+            self.find_endpoints(now);
+        }
         let planning = self.planning.as_ref().map(|planning| planning.retry_at);
         let watching = self.watching.as_ref().map(|watching| watching.check_at);
         let idle = now.elapsed + Duration::from_secs(3600);
-        Next::WaitUntil(planning.into_iter().chain(watching).min().unwrap_or(idle))
+        Next::WaitUntil(
+            [planning, watching, self.find_endpoints_at]
+                .into_iter()
+                .flatten()
+                .min()
+                .unwrap_or(idle),
+        )
     }
 
     fn respond(&self, response: FromLeader) {
@@ -242,6 +262,40 @@ impl GroupLeader {
             ))),
             _ => Ok(()),
         }
+    }
+
+    fn find_endpoints(&mut self, now: Now) {
+        match self.fetch_assignments() {
+            Ok(assignments) => {
+                let assignments = Vec::from_iter(assignments.into_iter().flatten().map(|(_, assignment)| assignment));
+                self.blueprint.owners.set_endpoints(endpoints(&assignments));
+            }
+            // Usually the next rebalance has begun.
+            Err(error) => {
+                tracing::debug!(%error, "could not find the addresses of the other instances; retrying");
+                self.find_endpoints_at = Some(now.elapsed + DEGRADED_INTERVAL);
+            }
+        }
+    }
+
+    /// Postpones new replicas if a process has left. A new leader must assume so, because its predecessor may have.
+    fn note_departures(&mut self, members: &[JoinedMember], now: Now) {
+        let subscriptions = members
+            .iter()
+            .flat_map(|member| Subscription::decode(&member.subscription));
+        let staying = subscriptions.filter(|s| s.tags.iter().all(|(tag, _)| tag != Subscription::CLOSING_TAG));
+        let processes = staying.map(|subscription| subscription.process_id).into_set();
+        let (at_ms, latest_ms) = (&mut self.settings.replace_replicas_at_ms, now.wall_ms + RESTART_TIME_MS);
+        *at_ms = match self
+            .processes
+            .as_ref()
+            .is_some_and(|before| before.is_subset(&processes))
+        {
+            // The clock may have been set back.
+            true => latest_ms.min(*at_ms),
+            false => latest_ms,
+        };
+        self.processes = Some(processes);
     }
 
     /// Returns the current assignment of each member ID, or `None` if the cluster does not report them.
@@ -373,6 +427,7 @@ impl GroupLeader {
             task.changelogs.extend(tables.cloned());
         }
         self.fetch_end_offsets(&mut tasks);
+        self.note_departures(&admission.admitted, now);
         let mut plan = plan(&admission.admitted, &tasks, &self.settings, now.wall_ms);
         admission.add_excluded_members(&mut plan.instructions);
         for (member, error) in &plan.unreadable {

@@ -148,6 +148,7 @@ impl CoordinatorOutage {
         };
         let since = *self.since.get_or_insert(now);
         if now >= since + OUTAGE_WARNING_DELAY
+            && !error.is_unreachable()
             && let Some(left_out) = log_throttle::left_out(&error.message)
         {
             tracing::warn!(%error, left_out, "no usable response from the group coordinator; retrying");

@@ -77,7 +77,7 @@ impl Assembly {
     pub(crate) fn new(blueprint: Blueprint, wakers: ServiceWakers) -> Result<(Self, Services)> {
         let blueprint = Arc::new(blueprint);
         let client_id = client_id(&blueprint);
-        let positions = Arc::<Positions>::default();
+        let positions = Arc::new(Positions::new(&blueprint.topology));
         let (sender, commands) = channel();
         let waker = wakers.control;
         let (control_machine, leader) = match blueprint.config.group.is_classic() {

@@ -67,6 +67,8 @@ const GROWTH_INTERVAL: Duration = Duration::from_millis(800);
 const DENIED_INTERVAL: Duration = Duration::from_secs(300);
 const BACKOFF: Duration = Duration::from_millis(500);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long producers may take to find a partition's new leader. Meanwhile the partition only seems idle.
+const LEADER_CHANGE_DELAY: Duration = Duration::from_secs(2);
 
 /// Keeps the horizons up to date. It runs on the state updater's thread, which may wait for brokers.
 pub(crate) struct HorizonTracker {
@@ -211,12 +213,13 @@ impl HorizonTracker {
         // Markers announce a new time sooner than a report.
         let announces = self.max_seen_ms > known_ms && progress.replaces_markers();
         progress.pass_on_skips(&self.upstream);
-        progress.exchange(admin, &self.layout, is_regular || announces, now);
+        let is_short = self.max_delay.is_short();
+        let pace = if is_short { MIN_INTERVAL } else { INTERVAL / 2 };
+        progress.exchange(admin, &self.layout, (is_regular || announces, pace), now);
         if is_regular {
             progress.publish_readers(&self.layout, now.elapsed);
         }
         if progress.has_unchecked_reports() && now.elapsed >= self.promises_at {
-            let is_short = self.max_delay.is_short();
             let ends = |partitions: &[TopicPartition]| match is_injected("PromiseAtStableOffset") {
                 true => (admin.offsets(partitions, Isolation::ReadCommitted, REQUEST_TIMEOUT))
                     .map(|bounds| bounds.into_iter().map(|(_, end)| end).collect()),
@@ -228,13 +231,14 @@ impl HorizonTracker {
                     .inspect_err(warn)
                 {
                     Ok(false) => Duration::ZERO,
-                    Ok(true) if is_short => MIN_INTERVAL,
-                    Ok(true) => INTERVAL / 2,
+                    Ok(true) => pace,
                     Err(_) => BACKOFF,
                 };
         }
+        let promises_at = progress.has_unchecked_reports().then_some(self.promises_at);
+        let receive_at = Some(progress.receive_at).filter(|at| *at > now.elapsed);
         match next {
-            Next::WaitUntil(at) if progress.has_unchecked_reports() => Next::WaitUntil(at.min(self.promises_at)),
+            Next::WaitUntil(at) => Next::WaitUntil(promises_at.into_iter().chain(receive_at).fold(at, Duration::min)),
             next => next,
         }
     }
@@ -365,7 +369,8 @@ impl HorizonTracker {
             return;
         }
         match self.look_up(admin, now.elapsed) {
-            Ok(horizons) => {
+            Ok(None) => self.retry_at = self.step_at,
+            Ok(Some(horizons)) => {
                 self.shared.publish(horizons);
                 (self.refresh_at, self.retry_at) = (now.elapsed + REFRESH_INTERVAL, now.elapsed + self.min_interval());
             }
@@ -517,11 +522,14 @@ impl HorizonTracker {
         times
     }
 
-    /// Fetches the end offsets of the instance's source partitions, and builds the horizons.
-    fn look_up(&self, admin: &mut dyn Admin, now: Duration) -> cluster::Result<Horizons> {
+    /// Fetches the end offsets of the instance's source partitions, and builds the horizons, unless it is too early.
+    fn look_up(&self, admin: &mut dyn Admin, now: Duration) -> cluster::Result<Option<Horizons>> {
         let sources = self.layout.values().filter(|input| input.writers.is_none());
         let sources = Vec::from_iter(sources.flat_map(|input| &input.own).cloned());
         let ends = end_offsets(admin, &sources, self.max_delay.is_short())?;
+        if !self.max_delay.uses_broker_time() && admin.has_new_leader(&sources, LEADER_CHANGE_DELAY) {
+            return Ok(None);
+        }
         let writers = (self.layout.iter()).filter_map(|(name, input)| Some((name.clone(), input.writers.clone()?)));
         let mut horizon = Horizon {
             time: self.time,
@@ -534,7 +542,7 @@ impl HorizonTracker {
             writers: BTreeMap::new(),
         };
         let by_topic = self.by_topic.iter().map(split_off).collect();
-        Ok(Horizons {
+        Ok(Some(Horizons {
             common: horizon,
             check: IdleCheck {
                 looked_up_at: now,
@@ -550,7 +558,7 @@ impl HorizonTracker {
             },
             has_short_delay: self.max_delay.is_short(),
             by_topic,
-        })
+        }))
     }
 }
 
@@ -570,7 +578,9 @@ fn round_down(time: i64, tolerance: Duration) -> i64 {
 
 fn warn(error: &cluster::ClusterError) {
     const MESSAGE: &str = "offsets cannot be looked up, so ordered records wait for idle partitions; retrying";
-    if let Some(left_out) = log_throttle::left_out(MESSAGE) {
+    if error.is_unreachable() {
+        tracing::debug!(%error, "{MESSAGE}");
+    } else if let Some(left_out) = log_throttle::left_out(MESSAGE) {
         tracing::warn!(%error, left_out, "{MESSAGE}");
     }
 }

@@ -2,12 +2,14 @@
 //! their topics.
 //!
 //! - `updater` opens and restores tasks. `identity` checks their offsets and stores against the current logs.
+//! - `idle` keeps a database open between two roles.
 //! - `standby` follows changelogs, and `staleness` bounds how far a replica is behind.
 //! - `globals` loads the global stores, and finds the time up to which versioned ones are complete.
 
 pub(crate) mod globals;
 pub(crate) mod history;
 pub(crate) mod identity;
+mod idle;
 mod lookups;
 pub(crate) mod positions;
 mod restore_consumer;

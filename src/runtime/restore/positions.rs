@@ -9,11 +9,17 @@ use std::{
     },
 };
 
-use super::updater::{UpdaterParts, close};
+use super::{
+    source_tables::is_restored,
+    updater::{UpdaterParts, open_database},
+};
 use crate::{
     assignor::Position,
     cluster::TaskId,
-    dsl::internal::IntoOrdered,
+    dsl::{
+        internal::IntoOrdered,
+        topology::{Subtopology, Topology},
+    },
     runtime::shared::topology::find_subtopology,
     state::internal::{StoreIndex, TaskDatabase},
 };
@@ -23,6 +29,8 @@ use crate::{
 pub(crate) struct Positions {
     known: Mutex<KnownPositions>,
     state_scan_done: AtomicBool,
+    /// The stores of each sub-topology that are restored from a topic.
+    restored_stores: BTreeMap<u32, Vec<StoreIndex>>,
 }
 
 #[derive(Debug, Default)]
@@ -36,12 +44,50 @@ struct KnownPositions {
 }
 
 impl Positions {
+    pub(crate) fn new(topology: &Topology) -> Self {
+        let restored = |part: &Subtopology| {
+            let stores = (0..).map(StoreIndex).zip(&part.stores);
+            (
+                part.id,
+                stores
+                    .filter(|(_, store)| is_restored(store))
+                    .map(|(index, _)| index)
+                    .collect(),
+            )
+        };
+        Self {
+            restored_stores: topology.subtopologies().iter().map(restored).into_map(),
+            ..Self::default()
+        }
+    }
+
     fn lock(&self) -> MutexGuard<'_, KnownPositions> {
         self.known.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     pub(crate) fn set(&self, task: TaskId, sum: i64) {
         self.lock().on_disk.insert(task, sum);
+    }
+
+    /// Records the offsets of an open database.
+    pub(super) fn record(&self, task: TaskId, database: &TaskDatabase) {
+        self.record_stores(task, database, |_| true);
+    }
+
+    /// Records the offsets that remain when a database is closed.
+    pub(super) fn record_closed(&self, task: TaskId, database: &TaskDatabase) {
+        self.record_stores(task, database, |store| database.is_durable(store));
+    }
+
+    fn record_stores(&self, task: TaskId, database: &TaskDatabase, has_rows: impl Fn(StoreIndex) -> bool) {
+        let stores = self.restored_stores.get(&task.subtopology).into_iter().flatten();
+        let offsets = stores
+            .filter(|store| has_rows(**store))
+            .map(|store| database.offset(*store).unwrap_or(0));
+        match offsets.reduce(|sum, offset| sum + offset) {
+            Some(sum) => self.set(task, sum),
+            None => self.forget(task),
+        }
     }
 
     pub(super) fn set_end(&self, task: TaskId, sum: Option<i64>) {
@@ -103,42 +149,18 @@ impl UpdaterParts {
             return;
         }
         for name in self.engine.idle_tasks().unwrap_or_default() {
-            let subtopology = task_of(&name).and_then(|task| find_subtopology(&self.topology, task.subtopology));
-            let Some(subtopology) = subtopology else { continue };
-            match self.open_database(subtopology, &name) {
-                Ok(database) => self.close(&name, database),
+            let Some(task) = task_of(&name) else { continue };
+            let Some(subtopology) = find_subtopology(&self.topology, task.subtopology) else {
+                continue;
+            };
+            match open_database(&self.engine, &name, subtopology) {
+                Ok(database) => self.close(task, database),
                 Err(error) => {
                     tracing::debug!(task = name, %error, "could not report the task's changelog offsets to the group")
                 }
             }
         }
         self.positions.finish_state_scan();
-    }
-
-    pub(in crate::runtime) fn close(&self, name: &str, database: TaskDatabase) {
-        self.record_offsets(name, &database);
-        if let Some(task) = task_of(name) {
-            self.positions.set_end(task, None);
-        }
-        self.metrics.registry.stores.forget(name);
-        close(name, database);
-    }
-
-    pub(in crate::runtime) fn record_offsets(&self, name: &str, database: &TaskDatabase) {
-        let Some(task) = task_of(name) else { return };
-        let Some(subtopology) = find_subtopology(&self.topology, task.subtopology) else {
-            return;
-        };
-        let stores = subtopology
-            .stores
-            .iter()
-            .enumerate()
-            .filter(|(_, store)| super::source_tables::is_restored(store));
-        let offsets = stores.map(|(index, _)| database.offset(StoreIndex(index as u32)).unwrap_or(0));
-        let offsets: Vec<i64> = offsets.collect();
-        if !offsets.is_empty() {
-            self.positions.set(task, offsets.iter().sum());
-        }
     }
 
     pub(in crate::runtime) fn forget_offsets(&self, name: &str) {

@@ -1,8 +1,8 @@
 //! Maintains standby replicas, so that taking over a task requires almost no restoration.
 //!
 //! A replica follows its changelogs indefinitely. It never blocks an active or restoring task, and never fails the
-//! instance. A revoked replica stays open briefly, because the group promotes a standby by revoking it and assigning
-//! the active task one heartbeat later.
+//! instance. A revoked replica's database stays open briefly (`idle.rs`), because the group promotes a standby by
+//! revoking it and assigning the active task one heartbeat later.
 //!
 //! A store that is restored from a source topic follows it only up to the committed offset, because it must contain
 //! only processed records.
@@ -10,10 +10,11 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use super::{
+    idle::Idle,
     lookups::Lookups,
     source_tables::in_source,
     staleness::Staleness,
-    updater::{UpdaterParts, close, earlier_wakeup, wipe},
+    updater::{UpdaterParts, earlier_wakeup, wipe},
 };
 use crate::{
     clock::Now,
@@ -26,12 +27,10 @@ use crate::{
     metrics::counters::add,
     restore::{Progress, Purpose, RestoringTask},
     runtime::{Next, shared::topology::find_subtopology},
-    state::{StateError, internal::TaskDatabase},
+    state::StateError,
     task::task_name,
 };
 
-/// How long a revoked replica stays open.
-const LINGER: Duration = Duration::from_secs(5);
 /// The backoff after a retriable error.
 const SHORT_BACKOFF: Duration = Duration::from_millis(100);
 /// The backoff after any other error.
@@ -47,8 +46,6 @@ enum Stage {
     Following(Box<RestoringTask>, Staleness),
     /// The task has no changelog to follow.
     NoChangelog,
-    /// Revoked, but kept open until this time in case it becomes active.
-    Lingering(Option<Box<TaskDatabase>>, Duration),
 }
 
 struct Standby {
@@ -73,25 +70,11 @@ impl Standbys {
             stage: Stage::Opening(now.elapsed),
         });
         standby.owner = owner;
-        if let Stage::Lingering(database, _) = &mut standby.stage {
-            if let Some(database) = database.take() {
-                close(&task_name(task), *database);
-            }
-            standby.stage = Stage::Opening(now.elapsed);
-        }
     }
 
-    pub(in crate::runtime) fn revoke(&mut self, task: TaskId, owner: usize, parts: &mut UpdaterParts, now: Now) {
-        if let Some(standby) = self.tasks.get_mut(&task).filter(|s| s.owner == owner) {
-            parts.standby_offsets.forget(task);
-            let until = now.elapsed + LINGER;
-            standby.stage = match std::mem::replace(&mut standby.stage, Stage::NoChangelog) {
-                Stage::Following(replica, _) => {
-                    Stage::Lingering(Some(Box::new(replica.finish(parts.consumer.as_mut()))), until)
-                }
-                Stage::Opening(_) | Stage::NoChangelog => Stage::Lingering(None, until),
-                lingering @ Stage::Lingering(..) => lingering,
-            };
+    pub(in crate::runtime) fn revoke(&mut self, task: TaskId, owner: usize, parts: &mut UpdaterParts) {
+        if self.tasks.get(&task).is_some_and(|standby| standby.owner == owner) {
+            self.stop(task, parts);
         }
     }
 
@@ -99,22 +82,18 @@ impl Standbys {
         self.tasks.keys().any(|id| task_name(*id) == task)
     }
 
-    /// Removes the replica of a task that becomes active, and returns its database.
-    pub(in crate::runtime) fn take(&mut self, task: TaskId, parts: &mut UpdaterParts) -> Option<TaskDatabase> {
+    /// Removes a replica, and leaves its database idle.
+    pub(in crate::runtime) fn stop(&mut self, task: TaskId, parts: &mut UpdaterParts) {
         parts.standby_offsets.forget(task);
-        match self.tasks.remove(&task)?.stage {
-            Stage::Following(replica, _) => Some(replica.finish(parts.consumer.as_mut())),
-            Stage::Lingering(database, _) => database.map(|database| *database),
-            Stage::Opening(_) | Stage::NoChangelog => None,
+        if let Some(Stage::Following(replica, _)) = self.tasks.remove(&task).map(|standby| standby.stage) {
+            let database = replica.finish(parts.consumer.as_mut());
+            parts.release(task, Idle::new(database, true));
         }
     }
 
-    pub(in crate::runtime) fn close(&mut self, parts: &mut UpdaterParts) {
-        let tasks: Vec<TaskId> = self.tasks.keys().copied().collect();
-        for task in tasks {
-            if let Some(database) = self.take(task, parts) {
-                close(&task_name(task), database);
-            }
+    pub(in crate::runtime) fn stop_all(&mut self, parts: &mut UpdaterParts) {
+        while let Some(task) = self.tasks.keys().next().copied() {
+            self.stop(task, parts);
         }
     }
 
@@ -166,33 +145,31 @@ impl Standbys {
     /// Applies at most one batch to each replica.
     pub(in crate::runtime) fn step(&mut self, parts: &mut UpdaterParts, now: Now) -> Next {
         let mut next = earlier_wakeup(self.probe(parts, now), Next::WaitUntil(now.elapsed + IDLE_INTERVAL));
-        self.tasks.retain(|task, standby| {
-            let (stage, wake) = advance(
+        for (task, standby) in &mut self.tasks {
+            let wake;
+            (standby.stage, wake) = advance(
                 *task,
                 std::mem::replace(&mut standby.stage, Stage::NoChangelog),
                 parts,
                 now,
             );
             next = earlier_wakeup(next, wake);
-            let kept = stage.is_some();
-            standby.stage = stage.unwrap_or(Stage::NoChangelog);
-            kept
-        });
+        }
         next
     }
 }
 
-/// Advances one replica. Returns its next stage, or `None` once it is closed, and when to call again.
-fn advance(task: TaskId, stage: Stage, parts: &mut UpdaterParts, now: Now) -> (Option<Stage>, Next) {
+/// Advances one replica. Returns its next stage, and when to call again.
+fn advance(task: TaskId, stage: Stage, parts: &mut UpdaterParts, now: Now) -> (Stage, Next) {
     let at = |wait: Duration| Next::WaitUntil(now.elapsed + wait);
     match stage {
-        Stage::Opening(due) if now.elapsed < due => (Some(Stage::Opening(due)), Next::WaitUntil(due)),
+        Stage::Opening(due) if now.elapsed < due => (Stage::Opening(due), Next::WaitUntil(due)),
         Stage::Opening(_) => match open(task, parts, now) {
             Ok((mut replica, staleness)) => {
                 if let Some(view) = replica.view() {
                     parts.views.publish_standby(task, view);
                 }
-                (Some(Stage::Following(Box::new(replica), staleness)), Next::Again)
+                (Stage::Following(Box::new(replica), staleness), Next::Again)
             }
             Err(e) => {
                 // Usually this instance is still closing the active task, or the changelogs are being created.
@@ -202,23 +179,11 @@ fn advance(task: TaskId, stage: Stage, parts: &mut UpdaterParts, now: Now) -> (O
                     LONG_BACKOFF
                 };
                 tracing::debug!(task = task_name(task), error = %e, "could not open the standby replica; retrying");
-                (Some(Stage::Opening(now.elapsed + wait)), at(wait))
+                (Stage::Opening(now.elapsed + wait), at(wait))
             }
         },
-        Stage::Following(replica, staleness) => {
-            let (stage, next) = apply_batch(task, replica, staleness, parts, now);
-            (Some(stage), next)
-        }
-        Stage::NoChangelog => (Some(Stage::NoChangelog), at(IDLE_INTERVAL)),
-        Stage::Lingering(database, until) if now.elapsed < until => {
-            (Some(Stage::Lingering(database, until)), Next::WaitUntil(until))
-        }
-        Stage::Lingering(database, _) => {
-            if let Some(database) = database {
-                parts.close(&task_name(task), *database);
-            }
-            (None, Next::Again)
-        }
+        Stage::Following(replica, staleness) => apply_batch(task, replica, staleness, parts, now),
+        Stage::NoChangelog => (Stage::NoChangelog, at(IDLE_INTERVAL)),
     }
 }
 
@@ -240,7 +205,7 @@ fn apply_batch(
         .stores
         .update(&replica, parts.consumer.as_ref(), now.elapsed);
     if replica.restored() > before {
-        parts.record_offsets(replica.task(), replica.database());
+        parts.positions.record(task, replica.database());
         let ends = replica.standings(parts.consumer.as_ref()).map(|store| store.end);
         parts.positions.set_end(task, ends.sum());
     }
@@ -267,7 +232,7 @@ fn apply_batch(
         Ok(Progress::Waiting) => (Stage::Following(replica, staleness), at(IDLE_INTERVAL)),
         Ok(Progress::Done) => {
             let database = replica.finish(parts.consumer.as_mut());
-            parts.close(&task_name(task), database);
+            parts.close(task, database);
             (Stage::NoChangelog, at(IDLE_INTERVAL))
         }
         Err(e) => {
@@ -332,12 +297,14 @@ fn open(task: TaskId, parts: &mut UpdaterParts, now: Now) -> Result<(RestoringTa
     parts.publish_partition_counts(subtopology)?;
     let changelogs = parts.changelogs(subtopology, task, None, &tables, &mut Lookups::default())?;
     let name = task_name(task);
-    let mut database = parts.open_database(subtopology, &name)?;
-    parts.discard_foreign_rows(&name, &mut database, &changelogs, &tables)?;
-    parts.check_standby_logs(&mut database, &changelogs, now.wall_ms)?;
-    parts.wipe_outdated(&name, &mut database, &changelogs, now.wall_ms)?;
+    let (database, ()) = parts.take_database((task, subtopology), |parts, Idle { database, .. }| {
+        parts.discard_foreign_rows(&name, database, &changelogs, &tables)?;
+        parts.check_standby_logs(database, &changelogs, now.wall_ms)?;
+        parts.wipe_outdated(&name, database, &changelogs, now.wall_ms)?;
+        parts.check_changelogs(database, &changelogs, &committed)
+    })?;
     let staleness = Staleness::new(&changelogs, requested_ms);
-    let replica = parts.restore(name, database, changelogs, (&tables, &committed), Purpose::StandBy)?;
+    let replica = parts.restore((task, database), changelogs, &tables, Purpose::StandBy)?;
     Ok((replica, staleness))
 }
 
@@ -348,7 +315,7 @@ fn close_after_error(task: TaskId, replica: RestoringTask, error: &Error, parts:
         format!("task {name}: {error}"),
     );
     let database = replica.finish(parts.consumer.as_mut());
-    parts.close(&name, database);
+    parts.release_after(error, task, Idle::new(database, true));
     if error.state_error().is_some_and(StateError::is_corruption) {
         parts.forget_offsets(&name);
         wipe(&parts.engine, &name);

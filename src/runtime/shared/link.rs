@@ -71,6 +71,12 @@ impl ThreadLink {
         }
     }
 
+    pub(crate) fn publish_unconfirmed(&self, is_unconfirmed: bool) {
+        if self.shared.is_unconfirmed.swap(is_unconfirmed, SeqCst) != is_unconfirmed {
+            self.waker.wake();
+        }
+    }
+
     pub(crate) fn notify(&self, event: ToThread) {
         tracing::debug!(member = self.config.member_id, ?event, "group");
         if self.to_thread.send(event).is_err() {
@@ -85,6 +91,7 @@ impl ThreadLink {
 pub(crate) struct MemberShared {
     identity: Mutex<Option<GroupIdentity>>,
     settled: AtomicBool,
+    is_unconfirmed: AtomicBool,
     /// The input partitions of each task, if the group protocol assigns them.
     inputs: Mutex<BTreeMap<TaskId, Vec<TopicPartition>>>,
 }
@@ -97,6 +104,11 @@ impl MemberShared {
     /// Returns whether the member has no assignment change pending.
     pub(crate) fn is_settled(&self) -> bool {
         self.settled.load(SeqCst)
+    }
+
+    /// Returns whether the coordinator has been silent for a session timeout, so that others may have the member's tasks.
+    pub(crate) fn is_unconfirmed(&self) -> bool {
+        self.is_unconfirmed.load(SeqCst)
     }
 
     pub(crate) fn set_inputs(&self, inputs: &BTreeMap<TaskId, Vec<TopicPartition>>) {

@@ -25,7 +25,7 @@ use executor::{Interleaving, LONGEST_ROUND, RoundOutcome, TaskExecutor};
 pub(crate) use key_routes::KeyRoutes;
 use shutdown::Shutdown;
 pub(crate) use tasks::task_build_error;
-use tasks::{RequiredCommit, TaskManager};
+use tasks::{Ending, RequiredCommit, TaskManager};
 
 use super::{
     Next,
@@ -132,13 +132,16 @@ impl StreamThread {
         if leaves && self.shutdown.begin(now) {
             return Ok(self.shutdown.kill(&mut self.tasks));
         }
+        // Read this before the events, because `Lost` precedes its end.
+        let is_unconfirmed = self.link.shared.is_unconfirmed();
         self.events.extend(self.link.events.try_iter());
         self.tasks.poll_offsets();
         self.check_membership_failure()?;
-        if self.committer.is_flushing() && self.events.iter().any(|event| matches!(event, ToThread::Lost)) {
-            // The tasks were lost during an at-least-once flush. Abort, or the remaining records could arrive after the
-            // new owner's records and overwrite them with stale values.
-            self.committer.abort(tasks_lost_error());
+        if self.events.iter().any(|event| matches!(event, ToThread::Lost)) {
+            self.drop_tasks();
+        }
+        if is_unconfirmed && self.committer.is_flushing() {
+            self.committer.abort(session_ended_error());
         }
         if !self.committer.is_idle() {
             let (committer, parts) = self.commit_parts();
@@ -162,6 +165,9 @@ impl StreamThread {
         }
         if self.shutdown.is_leaving() {
             return self.step_shutdown(now);
+        }
+        if is_unconfirmed {
+            return self.await_coordinator(now);
         }
         if let Some(at) = self.executor.paused_until(&mut self.tasks, now)? {
             return Ok(Next::WaitUntil(at));
@@ -235,7 +241,7 @@ impl StreamThread {
             return Ok(RoundOutcome::default());
         }
         let wake_at = self.executor.paused_until(&mut self.tasks, now)?;
-        let is_busy = !self.events.is_empty() || self.shutdown.is_leaving();
+        let is_busy = !self.events.is_empty() || self.shutdown.is_leaving() || self.link.shared.is_unconfirmed();
         if wake_at.is_some() || is_busy || !self.committer.may_overlap(&self.tasks) {
             return Ok(RoundOutcome {
                 wake_at,
@@ -278,32 +284,50 @@ impl StreamThread {
                     }
                     self.tasks.revoke(&lists, &mut self.recorder);
                 }
-                ToThread::Lost => {
-                    tracing::warn!(
-                        thread = self.cx.index,
-                        "tasks were lost in a rebalance, and other members may own them; closing them without a commit"
-                    );
-                    let is_writing = self.output.is_writing();
-                    self.tasks.close_all(false);
-                    self.link.acknowledge(TaskLists::default());
-                    if is_writing {
-                        self.committer.abort(tasks_lost_error());
-                        return Ok(true);
-                    }
-                }
+                ToThread::Lost => self.drop_tasks(),
                 ToThread::Failed(error) => return Err(error),
                 ToThread::ShutdownRequested => {
                     self.cx.state.fail(group_shutdown());
                     self.cx.stop.request();
                 }
                 ToThread::Left => {
-                    self.tasks.close_all(false);
+                    self.tasks.close_all(Ending::Aborted);
                     self.shutdown.finish();
                     return Ok(true);
                 }
             }
         }
         Ok(false)
+    }
+
+    /// Closes all tasks without a commit, because other members may own them. The member rejoins while the abort continues.
+    fn drop_tasks(&mut self) {
+        tracing::warn!(
+            thread = self.cx.index,
+            "tasks were lost in a rebalance, and other members may own them; closing them without a commit"
+        );
+        // Under at-least-once, remaining records could arrive after those of the new owner, and overwrite them.
+        if !self.committer.is_starting_over() && (!self.committer.is_idle() || self.output.is_writing()) {
+            self.committer.abort(tasks_lost_error());
+        }
+        (self.events).retain(|event| !matches!(event, ToThread::Assign(_) | ToThread::Revoke(_) | ToThread::Lost));
+        self.tasks.close_all(Ending::Aborted);
+        self.link.acknowledge(TaskLists::default());
+    }
+
+    /// Keeps the tasks but processes nothing, until the coordinator says whether the member still has them.
+    fn await_coordinator(&mut self, now: Now) -> Result<Next> {
+        if self.tasks.anything_to_commit() || self.output.is_writing() {
+            match self.cx.config.exactly_once() {
+                true => self.begin_commit(CommitPurpose::Regular, now)?,
+                // Nothing would fence the records of a former owner.
+                false => self.committer.abort(session_ended_error()),
+            }
+            return Ok(Next::Again);
+        }
+        (self.cx.state).set_wait_reason(self.cx.index, "the group coordinator to answer a heartbeat");
+        self.report(now);
+        Ok(Next::WaitUntil(now.elapsed + self.cx.config.poll_interval))
     }
 
     /// Commits the remaining work. A thread that leaves the group then waits for its tasks to be revoked. A thread that
@@ -316,7 +340,7 @@ impl StreamThread {
             return Ok(Next::Again);
         }
         if remains_in_group {
-            self.tasks.close_all(true);
+            self.tasks.close_all(Ending::Committed);
             self.shutdown.finish();
             return Ok(Next::Stopped);
         }
@@ -453,6 +477,11 @@ fn tasks_lost_error() -> ClusterError {
         FENCED_MEMBER_EPOCH,
         "the group has reassigned the tasks to another member",
     )
+}
+
+fn session_ended_error() -> ClusterError {
+    let message = "no heartbeat has succeeded for a session timeout, so another member may have the tasks";
+    ClusterError::new(ErrorClass::Migrated, FENCED_MEMBER_EPOCH, message)
 }
 
 fn group_shutdown() -> Error {

@@ -4,7 +4,7 @@ use std::{collections::VecDeque, rc::Rc, time::Duration};
 
 use super::{
     context::{ThreadContext, ThreadHandles},
-    tasks::TaskManager,
+    tasks::{Ending, TaskManager},
 };
 use crate::{
     clock::Now,
@@ -101,7 +101,7 @@ impl Shutdown {
         if !has_joined && action == UncaughtAction::ReplaceThread {
             log();
         }
-        tasks.close_all(false);
+        tasks.close_all(Ending::Reset);
         self.link.leave(action == UncaughtAction::ShutdownApplication);
         self.failing = Some(Failing {
             error,
@@ -157,7 +157,7 @@ impl Shutdown {
             in_transaction = self.output.in_transaction(),
             "stopped without a last commit"
         );
-        tasks.close_all(false);
+        tasks.close_all(Ending::Reset);
         self.finish();
         Next::Stopped
     }

@@ -42,6 +42,9 @@ pub struct TaskDatabase {
     /// Per store: how many rows the database's row count misses, because several rows share one database row.
     pub(crate) uncounted_rows: Arc<[AtomicU64]>,
     poisoned: bool,
+    /// Whether `persistent` outlives this value. In an engine without a disk it does not.
+    is_durable: bool,
+    has_extended_retention: bool,
     directory: Option<PathBuf>,
     /// The modification time of the database's files before it was opened, in milliseconds since the epoch.
     last_written_ms: Option<i64>,
@@ -59,15 +62,15 @@ impl StateEngine {
     pub fn open_task(&self, task: &str, specs: &[StoreSpec]) -> Result<TaskDatabase> {
         let lock = self.lock(task, self.uses_disk(specs))?;
         let last_written_ms = self.last_written_ms(task);
-        let persistent: Box<dyn Database> = match self.open_on_disk(task, specs)? {
-            Some(database) => database,
-            None => Box::new(SharedMemory::for_stores(specs)),
-        };
+        let on_disk = self.open_on_disk(task, specs)?;
+        let is_durable = on_disk.is_some();
+        let persistent = on_disk.unwrap_or_else(|| Box::new(SharedMemory::for_stores(specs)));
         let directory = self.task_dir(task).filter(|_| self.uses_disk(specs));
         directory.iter().for_each(|directory| Runs::remove_all(directory));
         let mut database =
             TaskDatabase::from_parts(specs, persistent, Box::new(SharedMemory::for_stores(specs)), Some(lock));
         database.directory = directory;
+        database.is_durable = is_durable;
         database.last_written_ms = last_written_ms;
         for pair in index_pairs(specs) {
             database.index_writer(pair).repair()?;
@@ -93,6 +96,8 @@ impl TaskDatabase {
             specs: specs.to_vec(),
             persistent: StagedCommit::new(persistent),
             poisoned: false,
+            is_durable: false,
+            has_extended_retention: false,
             directory: None,
             last_written_ms: None,
             _lock: lock,
@@ -126,8 +131,19 @@ impl TaskDatabase {
         let (index, spec) = (0..).zip(&mut self.specs).find(|(_, spec)| *spec.name == *store)?;
         if let StoreKind::Window { retention_ms, .. } | StoreKind::Session { retention_ms, .. } = &mut spec.kind {
             *retention_ms = to_ms.max(*retention_ms);
+            self.has_extended_retention = true;
         }
         Some(StoreIndex(index))
+    }
+
+    /// Returns whether the database can serve the task again, in any role, without being closed and opened.
+    pub fn is_reusable(&self) -> bool {
+        !self.poisoned && !self.has_extended_retention
+    }
+
+    /// Returns whether a store keeps its rows when the database is closed.
+    pub fn is_durable(&self, store: StoreIndex) -> bool {
+        self.is_durable && !self.is_in_memory(store)
     }
 
     pub(crate) fn is_in_memory(&self, store: StoreIndex) -> bool {

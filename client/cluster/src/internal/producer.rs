@@ -117,10 +117,16 @@ pub trait Producer: Send {
     /// Completes when every record sent has been acknowledged.
     fn poll_flush(&mut self) -> Result<Step<()>>;
     /// Flushes, adds the offsets and commits. Poll it until done; only the first call's arguments are used.
+    ///
+    /// ILLEGAL_GENERATION with the class `Retry` leaves the transaction open, and the next call's `group` replaces the first.
     fn poll_commit(&mut self, offsets: &[OffsetToCommit], group: &GroupIdentity) -> Result<Step<()>>;
     /// Returns `false` if the last commit succeeded, but a duplicate of one of its requests may still be in flight.
     /// The broker could apply that duplicate to the next transaction, so the caller must replace the producer first.
     fn is_settled(&self) -> bool;
+    /// Returns whether a connection has failed, or a leader or coordinator has moved, since the last call.
+    fn take_disruption(&mut self) -> bool {
+        false
+    }
     /// Aborts the open transaction. Poll it until done.
     fn poll_abort(&mut self) -> Result<Step<()>>;
     /// Calls `f` with the highest acknowledged offset of each partition written since the last call. Changelog

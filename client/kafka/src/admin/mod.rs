@@ -41,6 +41,7 @@ use crate::{
     pool::{
         Pool,
         errors::{Call, broker_error, with_partition},
+        leaders::Leaders,
     },
 };
 
@@ -61,6 +62,7 @@ const RETRY_BACKOFF: Duration = Duration::from_millis(50);
 
 pub(crate) struct WireAdmin {
     pool: Arc<Mutex<Pool>>,
+    leaders: Arc<Leaders>,
     shared: Arc<Shared>,
     /// The delays of this client alone. Those of a busy consumer must not keep a call to a dead broker from ending.
     throttling: Throttling,
@@ -70,9 +72,11 @@ impl WireAdmin {
     pub(crate) fn new(shared: Arc<Shared>, client_id: &str) -> Self {
         let mut settings = shared.settings.clone();
         settings.throttling = settings.throttling.part();
+        let (throttling, pool) = (settings.throttling.clone(), Pool::new(settings, client_id));
         Self {
-            throttling: settings.throttling.clone(),
-            pool: Arc::new(Mutex::new(Pool::new(settings, client_id))),
+            throttling,
+            leaders: pool.leaders.clone(),
+            pool: Arc::new(Mutex::new(pool)),
             shared,
         }
     }
@@ -292,29 +296,42 @@ async fn list_offsets(
     isolation: Option<Isolation>,
     at: i64,
 ) -> Result<Vec<i64>> {
-    let metadata = pool.metadata(names(partitions)).await?;
+    if let Some(leaders) = pool.leaders.of(partitions, Instant::now())
+        && let Ok(offsets) = ask_leaders(pool, (partitions, &leaders), isolation, at).await
+    {
+        return Ok(offsets);
+    }
+    // This names the partition that has no leader, and the reason.
+    by_leader(&pool.metadata(names(partitions)).await?, partitions)?;
+    let leaders = pool
+        .leaders
+        .of(partitions, Instant::now())
+        .ok_or_else(|| malformed("Metadata"))?;
+    ask_leaders(pool, (partitions, &leaders), isolation, at).await
+}
+
+/// `leaders` has the node and the epoch of each partition's leader.
+async fn ask_leaders(
+    pool: &mut Pool,
+    (partitions, leaders): (&[TopicPartition], &[(i32, i32)]),
+    isolation: Option<Isolation>,
+    at: i64,
+) -> Result<Vec<i64>> {
+    let mut requests = BTreeMap::<i32, BTreeMap<&str, Vec<_>>>::new();
+    for (wanted, (node, epoch)) in partitions.iter().zip(leaders) {
+        // A follower also responds to a debugging consumer. The epoch makes a former leader reject the request.
+        let partition = ListOffsetsPartition::default()
+            .with_partition_index(wanted.partition)
+            .with_current_leader_epoch(if isolation.is_none() { *epoch } else { -1 })
+            .with_timestamp(at);
+        (requests.entry(*node).or_default().entry(&wanted.topic).or_default()).push(partition);
+    }
     let mut offsets = BTreeMap::new();
-    for (leader, topics) in by_leader(&metadata, partitions)? {
-        let topics = topics.iter().map(|(name, indexes)| {
-            // A follower also responds to a debugging consumer. The epoch makes a former leader reject the request.
-            let described = metadata
-                .topics
-                .iter()
-                .filter(|topic| isolation.is_none() && topic.name.as_ref().is_some_and(|n| **n == **name));
-            let epochs = BTreeMap::from_iter(
-                described
-                    .flat_map(|topic| &topic.partitions)
-                    .map(|p| (p.partition_index, p.leader_epoch)),
-            );
-            let indexes = indexes.iter().map(|&index| {
-                let partition = ListOffsetsPartition::default().with_partition_index(index);
-                partition
-                    .with_current_leader_epoch(*epochs.get(&index).unwrap_or(&-1))
-                    .with_timestamp(at)
-            });
+    for (leader, topics) in requests {
+        let topics = topics.into_iter().map(|(name, partitions)| {
             ListOffsetsTopic::default()
                 .with_name(topic_name(name))
-                .with_partitions(indexes.collect())
+                .with_partitions(partitions)
         });
         let request = ListOffsetsRequest::default()
             .with_replica_id(if isolation.is_some() {
@@ -515,6 +532,12 @@ impl Admin for WireAdmin {
         self.run(timeout, partitions.to_vec(), |pool, partitions| {
             list_offsets(pool, partitions, None, LATEST).boxed()
         })
+    }
+
+    fn has_new_leader(&self, partitions: &[TopicPartition], within: Duration) -> bool {
+        self.leaders
+            .moved_at(partitions)
+            .is_some_and(|at| at.elapsed() < within)
     }
 
     fn offsets_since(

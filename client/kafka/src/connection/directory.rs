@@ -1,16 +1,30 @@
-//! The broker addresses that all clients of one cluster share, in the order in which to try them.
-use std::sync::{
-    Mutex, MutexGuard, PoisonError,
-    atomic::{AtomicU64, Ordering::Relaxed},
+//! What all clients of one cluster know about its brokers: their addresses, the order in which to try them, and which have left.
+//!
+//! A broker that loses power or its network closes no connection. So a client with an overdue request lets the directory ask
+//! another broker (`probe.rs`), and gives the request up as soon as the cluster no longer lists its broker.
+use std::{
+    sync::{
+        Mutex, MutexGuard, PoisonError,
+        atomic::{AtomicU64, Ordering::Relaxed},
+    },
+    time::{Duration, Instant},
 };
 
 use kafka_protocol::messages::MetadataResponse;
 use millstream_cluster::{
-    Result,
-    internal::codes::{BROKER_NOT_AVAILABLE, REBOOTSTRAP_REQUIRED},
+    ClusterError, ErrorClass, Result,
+    internal::codes::{BROKER_NOT_AVAILABLE, REBOOTSTRAP_REQUIRED, TIMED_OUT},
 };
+use tokio::{sync::Notify, time::sleep};
 
-use super::{codes, errors::retry};
+use super::{codes, errors::retry, outage::Outage};
+
+/// A request that has had no response for this long is overdue.
+pub(crate) const OVERDUE: Duration = Duration::from_secs(2);
+/// How often the broker of an overdue request is checked.
+pub(crate) const CHECK_INTERVAL: Duration = Duration::from_millis(250);
+/// How many former addresses are remembered. Brokers that get a new one at each start would add them for ever.
+const MAX_DEPARTED: usize = 64;
 
 /// Host and port.
 pub(crate) type Address = (String, u16);
@@ -22,6 +36,9 @@ pub(crate) struct Directory {
     pub(super) rebootstraps: bool,
     known: Mutex<KnownBrokers>,
     rebootstrap_count: AtomicU64,
+    departure_count: AtomicU64,
+    /// Asks for a probe.
+    pub(super) doubt: Notify,
 }
 
 #[derive(Default)]
@@ -31,6 +48,9 @@ struct KnownBrokers {
     last_good: Option<Address>,
     /// The addresses that have failed, oldest failure first.
     failed: Vec<Address>,
+    /// The addresses that the cluster has listed before, but no longer does.
+    departed: Vec<Address>,
+    outage: Outage,
 }
 
 impl Directory {
@@ -40,6 +60,8 @@ impl Directory {
             rebootstraps,
             known: Mutex::default(),
             rebootstrap_count: AtomicU64::new(0),
+            departure_count: AtomicU64::new(0),
+            doubt: Notify::new(),
         }
     }
 
@@ -55,7 +77,11 @@ impl Directory {
         let mut all: Vec<Address> = known.brokers.iter().chain(bootstrap).cloned().collect();
         all.sort_by_cached_key(|address| {
             let failed = known.failed.iter().position(|failed| failed == address);
-            (failed, known.last_good.as_ref() != Some(address))
+            (
+                known.departed.contains(address),
+                failed,
+                known.last_good.as_ref() != Some(address),
+            )
         });
         all
     }
@@ -70,8 +96,53 @@ impl Directory {
         self.rebootstrap_count.load(Relaxed)
     }
 
+    /// Returns how often the cluster has stopped listing a broker. Leaders and coordinators have then moved.
+    pub(crate) fn departure_count(&self) -> u64 {
+        self.departure_count.load(Relaxed)
+    }
+
+    pub(crate) fn has_departed(&self, address: &Address) -> bool {
+        self.lock_brokers().departed.contains(address)
+    }
+
+    /// Fails if the broker of an overdue request has left the cluster. Otherwise lets a probe find out.
+    pub(crate) fn check_overdue(&self, address: &Address) -> Result<()> {
+        if self.has_departed(address) {
+            let (host, port) = address;
+            return Err(retry(
+                TIMED_OUT,
+                format!("{host}:{port} does not respond, and has left the cluster"),
+            ));
+        }
+        self.doubt.notify_one();
+        Ok(())
+    }
+
+    /// Completes once a request that is sent now is overdue, and its broker has left the cluster.
+    pub(super) async fn departure(&self, address: &Address) -> ClusterError {
+        sleep(OVERDUE).await;
+        loop {
+            match self.check_overdue(address) {
+                Ok(()) => sleep(CHECK_INTERVAL).await,
+                Err(error) => return error,
+            }
+        }
+    }
+
+    /// Records that an attempt to connect, which began at `since`, has failed.
+    pub(super) fn connection_failed(&self, address: &Address, error: &ClusterError, since: Instant) {
+        self.mark_unreachable(address.clone());
+        let mut known = self.lock_brokers();
+        // The caller reports any other error. A broker that has left, or a spare bootstrap server, is not needed.
+        if error.class == ErrorClass::Retry && (known.brokers.is_empty() || known.brokers.contains(address)) {
+            known.outage.failed(address, error, since, Instant::now());
+        }
+    }
+
     pub(super) fn mark_reachable(&self, address: Address) {
         let mut known = self.lock_brokers();
+        known.departed.retain(|departed| *departed != address);
+        known.outage.retain(|failing| *failing != address, Instant::now());
         known.failed.retain(|failed| *failed != address);
         known.last_good = Some(address);
     }
@@ -108,7 +179,13 @@ impl Directory {
         known
             .failed
             .retain(|failed| brokers.contains(failed) || self.bootstrap.contains(failed));
-        known.brokers = brokers;
+        known.outage.retain(|failing| brokers.contains(failing), Instant::now());
+        known.departed.retain(|departed| !brokers.contains(departed));
+        let mut departed = std::mem::replace(&mut known.brokers, brokers);
+        departed.retain(|former| !known.brokers.contains(former));
+        self.departure_count.fetch_add(departed.len() as u64, Relaxed);
+        known.departed.splice(..0, departed);
+        known.departed.truncate(MAX_DEPARTED);
         Ok(())
     }
 }

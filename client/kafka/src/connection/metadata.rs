@@ -14,6 +14,9 @@ use uuid::Uuid;
 
 use super::Address;
 
+/// Version 4 can disable auto-creation, version 10 has topic IDs, and version 13 can demand a rebootstrap.
+pub(crate) const VERSIONS: (i16, i16) = (4, 13);
+
 /// The leader of a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Leader {

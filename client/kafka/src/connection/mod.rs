@@ -7,11 +7,13 @@ pub(crate) mod backoff;
 pub(crate) mod codes;
 mod counted;
 mod diagnosis;
-mod directory;
+pub(crate) mod directory;
 pub(crate) mod errors;
 pub(crate) mod frame;
 pub(crate) mod metadata;
 mod open;
+mod outage;
+mod probe;
 mod properties;
 pub(crate) mod quota;
 mod rejections;
@@ -66,6 +68,7 @@ impl Shared {
             .enable_all()
             .build()
             .map_err(|error| errors::fatal(0, format!("could not start the Kafka client thread: {error}")))?;
+        runtime.spawn(probe::run(settings.clone()));
         Ok(Arc::new(Self {
             runtime: Arc::new(Runtime(Some(runtime))),
             settings,
@@ -83,8 +86,16 @@ impl Shared {
         })
     }
 
-    pub(crate) fn request_timeout(&self) -> Duration {
-        self.settings.request_timeout
+    /// Returns a handle for requests that a healthy broker may hold for this much longer, as it does with a fetch.
+    pub(crate) fn waiting(&self, wait: Duration) -> Arc<Self> {
+        Arc::new(Self {
+            runtime: self.runtime.clone(),
+            settings: Settings {
+                request_timeout: self.settings.request_timeout + wait,
+                max_wait: self.settings.max_wait + wait,
+                ..self.settings.clone()
+            },
+        })
     }
 
     pub(crate) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {

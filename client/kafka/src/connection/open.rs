@@ -1,6 +1,6 @@
 //! A broker connection: version negotiation, authentication, and one request at a time.
 use std::{
-    sync::PoisonError,
+    sync::{Arc, PoisonError},
     time::{Duration, Instant},
 };
 
@@ -18,11 +18,12 @@ use millstream_cluster::{
 };
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
+    select,
     time::{sleep_until, timeout},
 };
 
 use super::{
-    Address, ApiVersions, Frame, Request, Settings, Transport, codes, diagnosis,
+    Address, ApiVersions, Directory, Frame, Request, Settings, Transport, codes, diagnosis,
     errors::{fatal, malformed, retry},
     frame::{encode, encode_frame},
     quota, sasl,
@@ -45,8 +46,7 @@ const SESSION_EXPIRY_MARGIN: Duration = Duration::from_secs(30);
 /// request.
 pub(crate) struct Connection {
     transport: Transport,
-    host: String,
-    port: u16,
+    broker: Address,
     address: String,
     client_id: StrBytes,
     correlation: i32,
@@ -70,6 +70,10 @@ pub(crate) struct ConnectionParts {
     pub(crate) api_versions: ApiVersions,
     /// `host:port`, for error messages.
     pub(crate) address: String,
+    pub(crate) broker: Address,
+    pub(crate) directory: Arc<Directory>,
+    /// How long a healthy broker may hold a request.
+    pub(crate) max_wait: Duration,
     pub(crate) client_id: StrBytes,
     pub(crate) request_timeout: Duration,
     /// When the SASL session expires. The connection must be replaced before then.
@@ -80,8 +84,11 @@ pub(crate) struct ConnectionParts {
 impl Connection {
     /// Connects, negotiates API versions and authenticates.
     pub(crate) async fn open(settings: &Settings, client_id: &str, host: &str, port: u16) -> Result<Self> {
-        let opened = Self::establish(settings, client_id, host, port).await;
-        let broker: Address = (host.into(), port);
+        let (broker, since): (Address, _) = ((host.into(), port), Instant::now());
+        let opened = select! {
+            opened = Self::establish(settings, client_id, host, port) => opened,
+            error = settings.directory.departure(&broker) => Err(retry(NOT_SENT, error.message)),
+        };
         let mut rejections = settings.rejections.lock().unwrap_or_else(PoisonError::into_inner);
         match opened {
             Ok(connection) => {
@@ -90,7 +97,7 @@ impl Connection {
                 Ok(connection)
             }
             Err(error) => {
-                settings.directory.mark_unreachable(broker.clone());
+                settings.directory.connection_failed(&broker, &error, since);
                 Err(rejections.classify(broker, error, Instant::now()))
             }
         }
@@ -116,8 +123,7 @@ impl Connection {
     pub(super) fn new(transport: Transport, settings: &Settings, client_id: &str, host: &str, port: u16) -> Self {
         Self {
             transport,
-            host: host.into(),
-            port,
+            broker: (host.into(), port),
             address: format!("{host}:{port}"),
             client_id: StrBytes::from_string(client_id.to_string()),
             correlation: 0,
@@ -185,7 +191,7 @@ impl Connection {
 
     #[cfg(feature = "kerberos")]
     pub(super) fn host(&self) -> &str {
-        &self.host
+        &self.broker.0
     }
 
     pub(super) fn address(&self) -> &str {
@@ -198,6 +204,7 @@ impl Connection {
         self.last_used.elapsed() < self.settings.max_idle
             && self.reusable_until.is_none_or(|until| Instant::now() < until)
             && self.rebootstrap_count == self.settings.directory.rebootstrap_count()
+            && !self.settings.directory.has_departed(&self.broker)
             && self.transport.is_open_and_idle()
     }
 
@@ -207,6 +214,9 @@ impl Connection {
             transport: self.transport,
             api_versions: self.api_versions,
             address: self.address,
+            broker: self.broker,
+            directory: self.settings.directory,
+            max_wait: self.settings.max_wait,
             client_id: self.client_id,
             request_timeout: self.settings.request_timeout,
             session_end: self.session_end,
@@ -224,7 +234,11 @@ impl Connection {
         self.request_within(self.settings.request_timeout, request, ours).await
     }
 
-    /// Like [`Self::request`], with a custom timeout for responses that wait for other group members.
+    pub(crate) fn request_timeout(&self) -> Duration {
+        self.settings.request_timeout
+    }
+
+    /// Like [`Self::request`], with another timeout.
     pub(crate) async fn request_within<R: Request>(
         &mut self,
         limit: Duration,
@@ -259,10 +273,15 @@ impl Connection {
         }
         self.correlation = self.correlation.wrapping_add(1);
         let out = encode_frame(frame, self.correlation, &self.client_id, body)?;
-        let mut response = match self.round_trip(&out, limit).await {
+        let (directory, broker) = (self.settings.directory.clone(), self.broker.clone());
+        let response = select! {
+            response = self.round_trip(&out, limit) => response,
+            error = directory.departure(&broker) => Err(error),
+        };
+        let mut response = match response {
             Ok(response) => response,
             Err(error) => {
-                self.settings.directory.mark_unreachable((self.host.clone(), self.port));
+                directory.mark_unreachable(broker);
                 return Err(self.diagnose_missing_sasl(error).await);
             }
         };
@@ -321,7 +340,7 @@ impl Connection {
         if self.is_accepted || error.code != LOST {
             return error;
         }
-        match diagnosis::required_sasl_mechanisms(&self.settings, &self.host, self.port).await {
+        match diagnosis::required_sasl_mechanisms(&self.settings, &self.broker.0, self.broker.1).await {
             None => error,
             Some(offers) => {
                 let protocol = match self.settings.tls {

@@ -27,8 +27,8 @@ const MAX_CONCURRENT_CONNECTS: usize = 16;
 const MAX_IDLE: Duration = Duration::from_secs(540);
 /// The default of `request.timeout.ms` for consumers and Produce requests, as in Java.
 const RECORDS_TIMEOUT: Duration = Duration::from_secs(30);
-/// The default of `request.timeout.ms` for all other requests. A lost response must be retried well within the session
-/// timeout and `startup_timeout`.
+/// The default of `request.timeout.ms` for all other requests. A lost response must be retried well within
+/// `startup_timeout` and the session of a streams group. The heartbeats of a classic group have a timeout of their own.
 const CONTROL_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Addresses, credentials and timeouts. Cheap to clone.
@@ -40,6 +40,8 @@ pub struct Settings {
     pub(super) sasl: Option<Sasl>,
     pub(super) connect_timeout: Duration,
     pub(super) request_timeout: Duration,
+    /// How long a healthy broker may hold a request.
+    pub(super) max_wait: Duration,
     pub(crate) produce_timeout: Duration,
     pub(super) max_idle: Duration,
     pub(super) connect_permits: Arc<Semaphore>,
@@ -105,6 +107,7 @@ impl Settings {
             connect_timeout: millis(properties, "socket.connection.setup.timeout.ms")?
                 .unwrap_or(Duration::from_secs(5)),
             request_timeout: request_timeout(properties, "")?.unwrap_or(CONTROL_TIMEOUT),
+            max_wait: Duration::ZERO,
             produce_timeout: request_timeout(properties, "producer.")?.unwrap_or(RECORDS_TIMEOUT),
             max_idle: idle.unwrap_or(MAX_IDLE).min(MAX_IDLE),
             connect_permits: Arc::new(Semaphore::new(MAX_CONCURRENT_CONNECTS)),

@@ -14,6 +14,7 @@ use millstream_cluster::{
     internal::{
         ClassicMember, Waker,
         classic::{ClassicIdentity, ClassicRequest, ClassicResponse},
+        codes::TIMED_OUT,
     },
 };
 use tokio::{select, sync::mpsc, time::timeout};
@@ -50,6 +51,8 @@ impl WireMember {
         let member = Member {
             coordinator: Coordinator::new(Pool::new(shared.settings.clone(), client_id), group_id),
             rebalance_timeout: REBALANCE_TIMEOUT_MARGIN,
+            heartbeat_timeout: Duration::MAX,
+            timeouts: 0,
             member_id: String::new(),
         };
         shared.spawn(serve(member, inbox, responses.clone(), waker));
@@ -142,6 +145,10 @@ struct Member {
     coordinator: Coordinator,
     /// The timeout of JoinGroup and SyncGroup, which wait for other members.
     rebalance_timeout: Duration,
+    /// A third of the session timeout, which leaves time to repeat a heartbeat that was lost.
+    heartbeat_timeout: Duration,
+    /// The consecutive requests that have timed out. Each extends the next timeout, in case the broker is only slow.
+    timeouts: u32,
     /// The latest member ID from the broker. The caller may not have received it.
     member_id: String,
 }
@@ -150,6 +157,8 @@ impl Member {
     async fn respond(&mut self, request: ClassicRequest) -> Result<ClassicResponse> {
         let mut response = self.send_request(request).await;
         self.coordinator.handle_result(&mut response);
+        let has_timed_out = response.as_ref().is_err_and(|error| error.code == TIMED_OUT);
+        self.timeouts = if has_timed_out { self.timeouts + 1 } else { 0 };
         match &response {
             Ok(ClassicResponse::Named(id)) => self.member_id.clone_from(id),
             Ok(ClassicResponse::Joined(group)) => self.member_id.clone_from(&group.member_id),
@@ -165,6 +174,7 @@ impl Member {
             ClassicRequest::Join(join) => {
                 let rebalance = u64::try_from(join.rebalance_timeout_ms).unwrap_or_default();
                 self.rebalance_timeout = Duration::from_millis(rebalance) + REBALANCE_TIMEOUT_MARGIN;
+                self.heartbeat_timeout = Duration::from_millis(join.session_timeout_ms.unsigned_abs().into()) / 3;
                 let request = codec::join_request(&group_id, &join);
                 let connection = self.coordinator.connection().await?;
                 let response = connection
@@ -183,7 +193,9 @@ impl Member {
             ClassicRequest::Beat(identity) => {
                 let request = codec::heartbeat_request(&group_id, &identity);
                 let connection = self.coordinator.connection().await?;
-                let response = connection.request(&request, codec::HEARTBEAT).await?;
+                let limit =
+                    (self.heartbeat_timeout.saturating_mul(1 + self.timeouts)).min(connection.request_timeout());
+                let response = connection.request_within(limit, &request, codec::HEARTBEAT).await?;
                 codec::heartbeat_response(&group_id, &identity, &response)
             }
             ClassicRequest::Leave(mut identity) => {

@@ -77,6 +77,7 @@ pub(crate) struct Brokers<T> {
     control: Control,
     links: Vec<(i32, Purpose, Link<T>)>,
     frames: Arc<FramePool>,
+    is_disrupted: bool,
 }
 
 impl<T> Brokers<T> {
@@ -100,6 +101,7 @@ impl<T> Brokers<T> {
             waker,
             links: Vec::new(),
             frames: Arc::default(),
+            is_disrupted: false,
         }
     }
 
@@ -135,7 +137,13 @@ impl<T> Brokers<T> {
 
     /// Schedules a metadata refresh, after a leader has changed or a broker has failed.
     pub(crate) fn refresh(&mut self, now: Instant) {
+        self.is_disrupted = true;
         self.control.refresh(now);
+    }
+
+    /// Returns whether a connection has failed, or a leader or coordinator has moved, since the last call.
+    pub(crate) fn take_disruption(&mut self) -> bool {
+        std::mem::take(&mut self.is_disrupted)
     }
 
     /// Returns the coordinator of a group or transactional ID, or `None` while it is being looked up.
@@ -150,6 +158,7 @@ impl<T> Brokers<T> {
 
     /// Discards a coordinator that has moved or is not ready. It is looked up again after a backoff.
     pub(crate) fn forget_coordinator(&mut self, key_type: CoordinatorType, key: &str, now: Instant) {
+        self.is_disrupted = true;
         self.control.forget_coordinator(key_type, key, now);
     }
 
@@ -213,6 +222,11 @@ impl<T> Brokers<T> {
         if self.control.rebootstrap(now) {
             self.links.iter_mut().for_each(|(_, _, link)| link.close());
         }
+        if self.control.follow_departures(now) {
+            self.is_disrupted = true;
+            let directory = &self.shared.settings.directory;
+            (self.links.iter_mut()).for_each(|(_, _, link)| link.leave_if_departed(directory));
+        }
         let mut context = Context::from_waker(&self.waker);
         for (node, _, link) in &mut self.links {
             match link.poll(now, &mut context) {
@@ -223,6 +237,7 @@ impl<T> Brokers<T> {
                 Some(LinkEvent::Failed(error)) => {
                     // The broker's address may have changed.
                     self.control.handle_unreachable(*node, now);
+                    self.is_disrupted = true;
                     self.control.last_error = Some(error);
                 }
             }

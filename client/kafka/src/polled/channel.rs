@@ -21,7 +21,12 @@ use super::{
     incoming::Incoming,
     outgoing::{Body, Outgoing},
 };
-use crate::connection::{ApiVersions, ConnectionParts, Frame, Request, errors::retry, quota};
+use crate::connection::{
+    ApiVersions, ConnectionParts, Frame, Request,
+    directory::{CHECK_INTERVAL, OVERDUE},
+    errors::retry,
+    quota,
+};
 
 /// A connection is replaced this long before its SASL session expires. The margin is at most a quarter of the session.
 const SESSION_EXPIRY_MARGIN: Duration = Duration::from_secs(30);
@@ -68,6 +73,8 @@ pub(crate) struct Channel<T> {
     /// client or the oldest request is being written, so that neither delay causes a timeout.
     timeouts_from: Instant,
     polled: Instant,
+    /// The broker of an overdue request is not checked again before this time.
+    check_at: Instant,
     /// The error that closed the connection.
     failure: Option<ClusterError>,
 }
@@ -85,6 +92,7 @@ impl<T> Channel<T> {
             throttled_until: None,
             timeouts_from: now,
             polled: now,
+            check_at: now,
             failure: None,
         }
     }
@@ -183,6 +191,12 @@ impl<T> Channel<T> {
             let message = format!("{} did not respond in time (request.timeout.ms)", self.parts.address);
             self.fail(retry(TIMED_OUT, message));
         }
+        if self.failure.is_none() && self.overdue_at().is_some_and(|at| at <= now) {
+            self.check_at = now + CHECK_INTERVAL;
+            if let Err(error) = self.parts.directory.check_overdue(&self.parts.broker) {
+                self.fail(error);
+            }
+        }
         let failure = self.failure.as_ref()?;
         let request = self.pending.pop_front()?;
         let mut error = failure.clone();
@@ -201,14 +215,25 @@ impl<T> Channel<T> {
     pub(super) fn wake_at(&self) -> Option<Instant> {
         let throttle_end = self.throttled_until.filter(|_| self.outgoing.unwritten_bytes() > 0);
         let next_read = self.incoming.is_coalescing().then(|| self.polled + COALESCE_INTERVAL);
-        [self.deadline(), throttle_end, next_read].into_iter().flatten().min()
+        [self.deadline(), self.overdue_at(), throttle_end, next_read]
+            .into_iter()
+            .flatten()
+            .min()
+    }
+
+    /// Returns when the connection last showed a sign of life, or the end of its throttling.
+    fn silent_since(&self) -> Instant {
+        let last_read_at = self.incoming.last_read_at();
+        last_read_at.map_or(self.timeouts_from, |at| at.max(self.timeouts_from))
+    }
+
+    fn overdue_at(&self) -> Option<Instant> {
+        let since = self.pending.front()?.queued_at.max(self.silent_since());
+        Some((since + self.parts.max_wait + OVERDUE).max(self.check_at))
     }
 
     fn deadline(&self) -> Option<Instant> {
-        let from = self
-            .incoming
-            .last_read_at()
-            .map_or(self.timeouts_from, |last_read_at| last_read_at.max(self.timeouts_from));
+        let from = self.silent_since();
         self.pending
             .iter()
             .map(|request| request.queued_at.max(from) + request.timeout)
@@ -262,12 +287,8 @@ impl<T> Channel<T> {
     }
 
     fn fail(&mut self, error: ClusterError) {
-        if self.pending.is_empty() {
-            // Brokers routinely close idle connections.
-            tracing::debug!(%error);
-        } else {
-            tracing::warn!(%error, requests = self.pending.len());
-        }
+        // The directory warns if no new connection succeeds.
+        tracing::debug!(%error, requests = self.pending.len());
         self.failure = Some(error);
     }
 }

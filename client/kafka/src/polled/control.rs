@@ -24,8 +24,6 @@ use crate::{
     protocol::coordinator,
 };
 
-/// The lowest and highest supported version of Metadata. Version 10 and later include topic IDs.
-const METADATA: (i16, i16) = (4, 13);
 /// The first version whose leader epochs are reliable.
 const FIRST_VERSION_WITH_EPOCHS: i16 = 9;
 const FIND_COORDINATOR: (i16, i16) = (3, 6);
@@ -61,6 +59,8 @@ pub(super) struct Control {
     directory: Arc<Directory>,
     /// The last seen `Directory::rebootstrap_count`. When that count changes, the known brokers are forgotten.
     rebootstrap_count: u64,
+    /// The last seen `Directory::departure_count`.
+    departure_count: u64,
     link: Link<RequestTag>,
     /// The address that `link` connects to.
     address: Option<Address>,
@@ -86,6 +86,7 @@ impl Control {
     pub(super) fn new(directory: Arc<Directory>, now: Instant) -> Self {
         Self {
             rebootstrap_count: directory.rebootstrap_count(),
+            departure_count: directory.departure_count(),
             directory,
             link: Link::new(Arc::default()),
             address: None,
@@ -179,6 +180,17 @@ impl Control {
         true
     }
 
+    /// Looks up the leaders again if any client of the cluster has seen a broker leave. Returns whether it did.
+    pub(super) fn follow_departures(&mut self, now: Instant) -> bool {
+        let count = self.directory.departure_count();
+        let has_changed = std::mem::replace(&mut self.departure_count, count) != count;
+        if has_changed {
+            self.link.leave_if_departed(&self.directory);
+            self.refresh(now);
+        }
+        has_changed
+    }
+
     /// Sends the requests that are due and handles their responses.
     pub(super) fn poll(&mut self, shared: &Arc<Shared>, client_id: &str, now: Instant, context: &mut Context<'_>) {
         loop {
@@ -222,7 +234,7 @@ impl Control {
             let request = metadata::request(self.topics.iter().map(|name| &**name));
             self.refresh_at = None;
             self.last_refresh = Some(now);
-            channel.request(&request, METADATA, RequestTag::Metadata, now)?;
+            channel.request(&request, metadata::VERSIONS, RequestTag::Metadata, now)?;
         }
         for lookup in self.coordinators.iter_mut().filter(|c| needs_lookup(c)) {
             let version = channel.frame::<coordinator::Request>(FIND_COORDINATOR)?.version;

@@ -15,7 +15,7 @@ use super::{
     frames::FramePool,
 };
 pub(super) use crate::connection::Address;
-use crate::connection::{Connection, ConnectionParts, Shared, backoff::Backoff};
+use crate::connection::{Connection, ConnectionParts, Directory, Shared, backoff::Backoff};
 
 enum State<T> {
     Closed { until: Option<Instant> },
@@ -26,6 +26,8 @@ enum State<T> {
 /// The connection to one address for one purpose.
 pub(super) struct Link<T> {
     state: State<T>,
+    /// Where the link last connected to.
+    address: Option<Address>,
     /// A channel whose SASL session is expiring, kept until its requests have completed.
     expiring: Option<Box<Channel<T>>>,
     backoff: Backoff,
@@ -44,6 +46,7 @@ impl<T> Link<T> {
     pub(super) fn new(frames: Arc<FramePool>) -> Self {
         Self {
             state: State::Closed { until: None },
+            address: None,
             expiring: None,
             backoff: Backoff::BROKER,
             frames,
@@ -69,6 +72,7 @@ impl<T> Link<T> {
         let should_connect = matches!(self.state, State::Closed { until } if until.is_none_or(|until| until <= now));
         if should_connect {
             self.state = State::Opening(open(shared, client_id, address));
+            self.address = Some(address.clone());
         }
         should_connect
     }
@@ -134,6 +138,19 @@ impl<T> Link<T> {
             State::Open(channel) => channel.close(),
             State::Opening(_) => self.state = State::Closed { until: None },
             State::Closed { .. } => {}
+        }
+    }
+
+    /// Closes an idle link whose broker has left the cluster. One that shuts down in order still answers requests in flight.
+    pub(super) fn leave_if_departed(&mut self, directory: &Directory) {
+        let is_idle = self.channel().is_none_or(|channel| channel.in_flight() == 0);
+        if is_idle
+            && self
+                .address
+                .as_ref()
+                .is_some_and(|address| directory.has_departed(address))
+        {
+            self.close();
         }
     }
 

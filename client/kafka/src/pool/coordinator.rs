@@ -51,7 +51,11 @@ impl Coordinator {
     pub(crate) async fn connection(&mut self) -> Result<&mut Connection> {
         let rebootstrap_count = self.pool.directory().rebootstrap_count();
         let address = match &self.address {
-            Some(address) if self.rebootstrap_count == rebootstrap_count => address.clone(),
+            Some(address)
+                if self.rebootstrap_count == rebootstrap_count && !self.pool.directory().has_departed(address) =>
+            {
+                address.clone()
+            }
             _ => {
                 sleep_until(self.not_before).await;
                 let mut found = find_coordinator(&mut self.pool, &self.group_id).await;

@@ -1,8 +1,9 @@
 //! A connection pool for group and admin requests.
 pub(crate) mod coordinator;
 pub(crate) mod errors;
+pub(crate) mod leaders;
 
-use std::collections::HashMap;
+use std::{collections::HashMap, sync::Arc, time::Instant};
 
 use kafka_protocol::messages::{MetadataRequest, MetadataResponse};
 use millstream_cluster::{Result, internal::codes::NOT_SENT};
@@ -14,9 +15,6 @@ use crate::connection::{
     metadata::{self, Metadata},
 };
 
-/// Version 4 can disable auto-creation, and version 13 can demand a rebootstrap.
-const METADATA: (i16, i16) = (4, 13);
-
 /// Open connections by address. A connection is removed after a failure.
 pub(crate) struct Pool {
     config: Settings,
@@ -24,6 +22,7 @@ pub(crate) struct Pool {
     open: HashMap<Address, Connection>,
     /// The latest broker addresses, by node ID.
     brokers: Metadata,
+    pub(crate) leaders: Arc<leaders::Leaders>,
 }
 
 impl Pool {
@@ -33,6 +32,7 @@ impl Pool {
             client_id: client_id.into(),
             open: HashMap::new(),
             brokers: Metadata::default(),
+            leaders: Arc::default(),
         }
     }
 
@@ -93,7 +93,11 @@ impl Pool {
     /// Returns the address of a broker from the latest metadata.
     pub(crate) fn broker(&self, node: i32) -> Result<Address> {
         let unknown = || retry(NOT_SENT, format!("broker {node} is not known (yet)"));
-        self.brokers.node(node).cloned().ok_or_else(unknown)
+        let address = self
+            .brokers
+            .node(node)
+            .filter(|address| !self.directory().has_departed(address));
+        address.cloned().ok_or_else(unknown)
     }
 
     /// Returns the address of the controller. With ZooKeeper, other brokers do not forward requests to the controller.
@@ -119,13 +123,16 @@ impl Pool {
 
     pub(crate) async fn request_metadata(&mut self, request: MetadataRequest) -> Result<MetadataResponse> {
         let address = self.any_broker().await?;
-        let response = self.request(&address, &request, METADATA).await?;
+        let response = self.request(&address, &request, metadata::VERSIONS).await?;
         if let Err(error) = self.directory().update(&response) {
             self.close_connection(&address);
             self.directory().mark_unreachable(address);
             return Err(error);
         }
         self.brokers.update_nodes(&response);
+        if request.topics.is_some() {
+            self.leaders.update(&response, Instant::now());
+        }
         Ok(response)
     }
 }

@@ -43,6 +43,8 @@ pub(crate) enum ErrorAction {
     Split,
     /// The transaction has timed out or the producer was fenced. Only the coordinator knows which.
     Ambiguous,
+    /// The group has rebalanced. The transaction stays open, and takes the same offsets with the new generation.
+    NeedsGeneration,
     Failed(ErrorClass),
 }
 
@@ -67,10 +69,10 @@ pub(crate) fn error_action(call: Call, code: impl Into<ErrorCode>) -> ErrorActio
         (C::Produce | C::AddPartitions | C::AddOffsets | C::CommitOffsets, INVALID_PRODUCER_EPOCH) => Ambiguous,
         // INVALID_PRODUCER_ID_MAPPING means that the transactional ID has expired.
         (_, INVALID_PRODUCER_EPOCH | INVALID_PRODUCER_ID_MAPPING | PRODUCER_FENCED) => Failed(Migrated),
-        (
-            C::CommitOffsets,
-            ILLEGAL_GENERATION | UNKNOWN_MEMBER_ID | FENCED_INSTANCE_ID | FENCED_MEMBER_EPOCH | STALE_MEMBER_EPOCH,
-        ) => Failed(Migrated),
+        (C::CommitOffsets, ILLEGAL_GENERATION) => ErrorAction::NeedsGeneration,
+        (C::CommitOffsets, UNKNOWN_MEMBER_ID | FENCED_INSTANCE_ID | FENCED_MEMBER_EPOCH | STALE_MEMBER_EPOCH) => {
+            Failed(Migrated)
+        }
         (C::CommitOffsets, INVALID_COMMIT_OFFSET_SIZE) => Failed(Fatal),
         (
             _,
@@ -149,6 +151,7 @@ mod tests {
             (Call::Initialise, 51, Retry),
             (Call::Initialise, 53, Failed(Fatal)),
             (Call::Initialise, -1, Retry),
+            (Call::CommitOffsets, 22, ErrorAction::NeedsGeneration),
             (Call::CommitOffsets, 25, Failed(Migrated)),
             (Call::CommitOffsets, 47, Ambiguous),
             (Call::CommitOffsets, 16, Rediscover),

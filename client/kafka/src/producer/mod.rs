@@ -27,7 +27,7 @@ use millstream_cluster::{
     internal::{
         GroupIdentity, Producer, ProducerConfig, ProducerRecord, RecordSize, RefusedRecord, Sent, Step, TopicHandle,
         Waker,
-        codes::{DELIVERY_TIMED_OUT, INVALID_TXN_STATE, MESSAGE_TOO_LARGE},
+        codes::{DELIVERY_TIMED_OUT, ILLEGAL_GENERATION, INVALID_TXN_STATE, MESSAGE_TOO_LARGE},
     },
 };
 use rustc_hash::FxHashMap;
@@ -336,11 +336,23 @@ impl Producer for NativeProducer {
         transaction.commit(offsets, group);
         self.accumulator.close_all();
         self.step()?;
+        if self.transaction()?.take_outdated_generation() {
+            let message = format!(
+                "{}: {}",
+                errors::Call::CommitOffsets.activity(),
+                describe(ILLEGAL_GENERATION)
+            );
+            return Err(ClusterError::new(ErrorClass::Retry, ILLEGAL_GENERATION, message));
+        }
         Ok(self.poll_operation())
     }
 
     fn is_settled(&self) -> bool {
         self.transaction.as_ref().is_none_or(Transaction::is_settled)
+    }
+
+    fn take_disruption(&mut self) -> bool {
+        self.brokers.take_disruption()
     }
 
     fn poll_abort(&mut self) -> Result<Step<()>> {

@@ -108,10 +108,10 @@ fn a_rejected_coordinator_lookup_fails_the_producer() {
 #[test]
 fn the_records_of_a_short_transaction_wait_for_its_offsets() {
     use ApiKey::{EndTxn, Produce, TxnOffsetCommit};
-    // After CONCURRENT_TRANSACTIONS the commit continues. After ILLEGAL_GENERATION it is aborted.
+    // After CONCURRENT_TRANSACTIONS the commit continues. After UNKNOWN_MEMBER_ID it is aborted.
     for (code, expected) in [
         (51, &[TxnOffsetCommit, TxnOffsetCommit, Produce, EndTxn][..]),
-        (22, &[TxnOffsetCommit, EndTxn]),
+        (25, &[TxnOffsetCommit, EndTxn]),
     ] {
         let (mock, cluster) = with_fault(TxnOffsetCommit, Fault::Code(code));
         let mut producer = producer(&cluster, Some("id"));

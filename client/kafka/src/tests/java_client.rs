@@ -87,7 +87,7 @@ fn class_action(class: ErrorClass) -> Action {
 fn producer_action(call: producer::Call) -> impl Fn(i16) -> Action {
     move |code| match producer::error_action(call, code) {
         ErrorAction::Done => Done,
-        ErrorAction::Retry => Retry,
+        ErrorAction::Retry | ErrorAction::NeedsGeneration => Retry,
         ErrorAction::Rediscover => Reroute,
         ErrorAction::Split => Split,
         ErrorAction::Ambiguous => Resolve,
@@ -179,6 +179,12 @@ fn transactions() {
         producer_action(CommitOffsets),
         &java(&[(&[7], Reroute), (&[22, 25], Fenced), (&[30, 82], Abort)]),
         &[
+            (
+                &[22],
+                Fenced,
+                Retry,
+                "the transaction stays open, and takes the new generation",
+            ),
             (&[82], Abort, Fenced, "another member has the tasks"),
             (&[110, 113], Fail, Fenced, "another member may have the tasks"),
             SERVER_ERROR,

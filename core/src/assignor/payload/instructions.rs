@@ -14,6 +14,9 @@ use crate::{
 /// The bytes that precede the group status, which Millstream appends to the `AssignmentInfo` of Kafka Streams.
 const STATUS_PREFIX: [u8; 4] = *b"mill";
 
+/// The bytes that are appended for `omits_endpoints`. Such an assignment has no status.
+const OMISSION: [u8; 4] = *b"omit";
+
 /// The encoded value of `join_again_ms` if no follow-up rebalance is scheduled.
 const NEVER: i64 = i64::MAX;
 
@@ -52,6 +55,8 @@ impl Instructions {
             writer.put(&STATUS_PREFIX);
             writer.put(&code.to_be_bytes());
             writer.long_text(text)?;
+        } else if self.omits_endpoints {
+            writer.put(&OMISSION);
         }
         let partitions: Vec<TopicPartition> = active.into_iter().map(|(partition, _)| partition.clone()).collect();
         envelope::write_assignment(&partitions, writer.bytes)
@@ -83,12 +88,15 @@ impl Instructions {
             Ok((task, partitions))
         })?;
         let endpoints = read_endpoints(&mut reader)?;
+        let (error, join_again_ms) = (reader.i32()?, Some(reader.i64()?).filter(|at| *at != NEVER));
+        let addition = reader.slice(STATUS_PREFIX.len()).unwrap_or_default();
         Ok(Self {
             active: active.into_iter().collect(),
             standby,
-            error: reader.i32()?,
-            join_again_ms: Some(reader.i64()?).filter(|at| *at != NEVER),
-            status: read_status(&mut reader).ok(),
+            error,
+            join_again_ms,
+            omits_endpoints: addition == OMISSION,
+            status: read_status(&mut reader).ok().filter(|_| addition == STATUS_PREFIX),
             endpoints,
         })
     }
@@ -103,11 +111,7 @@ fn read_task(reader: &mut Reader<'_>) -> Result<TaskId> {
     }
 }
 
-/// Fails if the payload has no status.
 fn read_status(reader: &mut Reader<'_>) -> Result<(i8, String)> {
-    if reader.slice(STATUS_PREFIX.len())? != STATUS_PREFIX {
-        return Err(PayloadError::Short);
-    }
     Ok((reader.i8()?, reader.long_text()?.to_owned()))
 }
 

@@ -13,6 +13,9 @@ impl Subscription {
     /// The client tag of a member whose process is closing, and keeps its tasks until others have caught up.
     pub const CLOSING_TAG: &str = "millstream.closing";
 
+    /// The client tag of a member that can derive the query endpoints from the group's description.
+    pub const DESCRIBES_TAG: &str = "millstream.describes";
+
     /// Encodes the subscription, including its envelope.
     pub fn encode(&self) -> Result<Vec<u8>> {
         envelope::write_subscription(self, self.user_data()?)

@@ -304,7 +304,8 @@ prop_compose! {
         for (number, (_, partitions)) in active.iter_mut().enumerate() {
             partitions.iter_mut().for_each(|p| p.partition += 10 * i32::try_from(number).unwrap());
         }
-        Instructions { active, standby, join_again_ms, error, status, endpoints }
+        let omits_endpoints = status.is_none() && error % 2 == 0;
+        Instructions { active, standby, join_again_ms, error, status, endpoints, omits_endpoints }
     }
 }
 

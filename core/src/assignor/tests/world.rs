@@ -75,6 +75,7 @@ impl World {
                 acceptable_lag: ACCEPTABLE_LAG,
                 spread_over: vec!["zone".to_owned()],
                 probing_interval_ms: 600_000,
+                replace_replicas_at_ms: i64::MIN,
             },
             threads: BTreeMap::new(),
             disks: BTreeMap::new(),

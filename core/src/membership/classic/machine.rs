@@ -115,6 +115,8 @@ pub struct ClassicMembership {
     pub(super) omissions: u32,
     /// The last time that the coordinator is known to have renewed the session.
     pub(super) session_renewed_ms: i64,
+    /// Whether a session timeout has passed since then.
+    pub(super) is_unconfirmed: bool,
     /// When the member was first rejected because the group has members of another protocol.
     pub(super) rejected_since_ms: Option<i64>,
 
@@ -156,6 +158,7 @@ impl ClassicMembership {
             fenced_ms: [i64::MIN; 2],
             omissions: 0,
             session_renewed_ms: i64::MIN,
+            is_unconfirmed: false,
             rejected_since_ms: None,
             leaving: false,
             blocking_since_ms: None,
@@ -177,8 +180,9 @@ impl ClassicMembership {
                 Err(error) => self.on_error(now_ms, request, error, &mut actions),
             }
         }
-        if now_ms >= self.session_end_ms() {
-            // The session has expired, or will before the next request arrives.
+        // The session may have expired. But if the coordinator was down, its successor starts a new one.
+        self.is_unconfirmed |= now_ms >= self.session_end_ms();
+        if self.is_unconfirmed && self.leaving && self.phase != Phase::Finished {
             self.lose_membership(now_ms, &mut actions);
         }
         self.reconcile(&mut actions);
@@ -256,6 +260,12 @@ impl ClassicMembership {
             member_id: self.member_id.clone(),
             member_epoch: self.superseded_generation.unwrap_or(self.generation),
         })
+    }
+
+    /// Returns whether the coordinator has been silent for a session timeout. The member keeps its tasks until it learns
+    /// otherwise, but must not process them, because another member may have them.
+    pub fn is_unconfirmed(&self) -> bool {
+        self.is_unconfirmed
     }
 
     /// Returns the assigned tasks, whether or not the member owns them yet.

@@ -154,7 +154,7 @@ impl ClassicMembership {
         }
     }
 
-    /// Returns the estimated time at which the coordinator expires the session.
+    /// Returns the estimated time at which the coordinator expires the session, unless that has been noticed.
     pub(super) fn session_end_ms(&self) -> i64 {
         let is_awaiting_response = matches!(
             self.in_flight,
@@ -166,7 +166,7 @@ impl ClassicMembership {
         match self.phase {
             Phase::Finished => i64::MAX,
             // The session does not expire while a join or a sync is pending.
-            _ if is_awaiting_response || self.member_id.is_empty() => i64::MAX,
+            _ if is_awaiting_response || self.member_id.is_empty() || self.is_unconfirmed => i64::MAX,
             _ => self
                 .session_renewed_ms
                 .saturating_add(i64::from(self.config.session_timeout_ms)),

@@ -31,10 +31,10 @@ impl ClassicMembership {
         self.failures = 0;
         // A heartbeat renews the session when it reaches the coordinator, so count from the time it was sent. A join or
         // a sync renews the session when the coordinator responds.
-        self.session_renewed_ms = match request.kind {
+        self.renew_session(match request.kind {
             RequestKind::Heartbeat => request.since_ms,
             _ => now_ms,
-        };
+        });
         match response {
             Response::Joined(group) => self.on_joined(now_ms, group, actions),
             Response::Named(member_id) => {
@@ -48,6 +48,10 @@ impl ClassicMembership {
             Response::Beaten => self.next_request_ms = now_ms + self.config.beat_interval_ms,
             Response::Left => self.finish(actions),
         }
+    }
+
+    fn renew_session(&mut self, at_ms: i64) {
+        (self.session_renewed_ms, self.is_unconfirmed) = (at_ms, false);
     }
 
     fn on_joined(&mut self, now_ms: i64, group: JoinedGroup, actions: &mut Vec<ClassicAction>) {
@@ -140,11 +144,11 @@ impl ClassicMembership {
             (RequestKind::Heartbeat, GROUP_ID_NOT_FOUND) => self.lose_membership(now_ms, actions),
             // The member is still in the group and keeps its tasks.
             (RequestKind::Heartbeat | RequestKind::Sync, ILLEGAL_GENERATION) => {
-                self.session_renewed_ms = now_ms;
+                self.renew_session(now_ms);
                 self.join_at(now_ms);
             }
             (RequestKind::Heartbeat | RequestKind::Sync, REBALANCE_IN_PROGRESS) => {
-                self.session_renewed_ms = now_ms;
+                self.renew_session(now_ms);
                 self.failures = 0;
                 self.rejoin_unless_leaving(now_ms, now_ms);
             }
@@ -244,6 +248,7 @@ impl ClassicMembership {
     /// Drops all tasks after the group has reassigned them. No commit would be accepted.
     pub(super) fn lose_membership(&mut self, now_ms: i64, actions: &mut Vec<ClassicAction>) {
         self.member_id.clear();
+        self.is_unconfirmed = false;
         self.generation = -1;
         self.target_generation = -1;
         self.is_leader = false;

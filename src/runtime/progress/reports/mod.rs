@@ -38,6 +38,9 @@ use crate::{
 /// How long partitions may be unreported before they get markers. A start or a rebalance then needs none.
 const MARKER_DELAY: Duration = Duration::from_secs(2);
 const MAX_BACKOFF: Duration = Duration::from_secs(30);
+/// Each other instance adds this to the time between two fetches of reports. One fetch for each report would make the
+/// broker's requests grow with the square of the instances.
+const PAUSE_PER_PEER: Duration = Duration::from_millis(5);
 /// How often end offsets are looked up although no promise has changed, because a log can be truncated.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(30);
 
@@ -52,6 +55,8 @@ pub(super) struct ProgressExchange {
     outputs: Outputs,
     channel: Option<Channel>,
     open_at: Duration,
+    /// No reports are fetched before this time.
+    pub(super) receive_at: Duration,
     /// When the channel last worked or was first needed, and whether a failure since then has been logged.
     outage: Option<(Duration, bool)>,
     peers: Peers,
@@ -85,6 +90,7 @@ impl ProgressExchange {
             outputs: Outputs::new(b),
             channel: None,
             open_at: Duration::ZERO,
+            receive_at: Duration::ZERO,
             outage: None,
             peers: Peers::default(),
             sent: None,
@@ -121,13 +127,22 @@ impl ProgressExchange {
     }
 
     /// Receives reports, and sends one if a thread has committed promises. With `is_due`, it reports any change.
-    pub(super) fn exchange(&mut self, admin: &mut dyn Admin, layout: &Layout, is_due: bool, now: Now) {
+    /// `max_pause` limits how long reports are left to accumulate.
+    pub(super) fn exchange(
+        &mut self,
+        admin: &mut dyn Admin,
+        layout: &Layout,
+        (is_due, max_pause): (bool, Duration),
+        now: Now,
+    ) {
         if now.elapsed < self.open_at {
             return;
         }
         let channel = self.channel.take().map_or_else(|| self.open(admin, layout, now), Ok);
         let exchanged = channel.and_then(|mut channel| {
-            self.receive(&mut channel, now)?;
+            if now.elapsed >= self.receive_at {
+                self.receive(&mut channel, max_pause, now)?;
+            }
             self.outputs.refresh(admin, &mut self.cluster_id, now.elapsed);
             self.send(&mut channel, layout, is_due, now.elapsed)?;
             Ok(channel)
@@ -145,7 +160,7 @@ impl ProgressExchange {
         Channel::open(&self.b, admin, (&self.client_id, &self.waker), now)
     }
 
-    fn receive(&mut self, channel: &mut Channel, now: Now) -> Result<()> {
+    fn receive(&mut self, channel: &mut Channel, max_pause: Duration, now: Now) -> Result<()> {
         for mut report in channel.receive(now.elapsed)? {
             report.topics.retain(|key, _| self.keys.values().any(|own| own == key));
             if report.topics.is_empty() {
@@ -161,6 +176,7 @@ impl ProgressExchange {
             if self.peers.add(report, now.elapsed) {
                 self.sent = None;
             }
+            self.receive_at = now.elapsed + max_pause.min(PAUSE_PER_PEER * self.peers.others());
         }
         Ok(())
     }
@@ -225,7 +241,7 @@ impl ProgressExchange {
         let (since, is_logged) = self.outage.get_or_insert((now, false));
         let lasting = now.saturating_sub(*since);
         self.open_at = now + lasting.clamp(INTERVAL, MAX_BACKOFF);
-        if (lasting >= RETURN_TIMEOUT || AUTHORIZATION_ERRORS.contains(&error.code))
+        if (lasting >= RETURN_TIMEOUT && !error.is_unreachable() || AUTHORIZATION_ERRORS.contains(&error.code))
             && !std::mem::replace(is_logged, true)
         {
             tracing::warn!(

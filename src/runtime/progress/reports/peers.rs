@@ -42,6 +42,11 @@ impl Peers {
         self.reports.retain(|(_, at)| now.saturating_sub(*at) < EXPIRY);
     }
 
+    /// Returns the number of reporting instances besides this one.
+    pub(super) fn others(&self) -> u32 {
+        u32::try_from(self.reports.len().saturating_sub(1)).unwrap_or(u32::MAX)
+    }
+
     pub(super) fn is_empty(&self) -> bool {
         self.reports.is_empty()
     }

@@ -17,6 +17,7 @@ use std::{
 use super::{
     globals::Globals,
     identity::CheckedLogs,
+    idle::{Idle, IdleDatabases},
     lookups::Lookups,
     positions::Positions,
     restore_consumer::restore_consumer,
@@ -96,7 +97,9 @@ pub(crate) enum Command {
     StartStandby(TaskId, usize),
     /// Stops a standby replica.
     StopStandby(TaskId, usize),
-    Close(String, TaskDatabase),
+    /// Keeps a database open for its next role.
+    Release(TaskId, TaskDatabase),
+    Close(TaskId, TaskDatabase),
     /// Deletes the corrupt state of a closed task.
     Wipe(String),
     /// Closes all databases and ends the thread.
@@ -109,6 +112,7 @@ pub(crate) struct UpdaterHandle {
     sender: Sender<Command>,
     waker: Arc<dyn Waker>,
     tickets: Arc<AtomicU64>,
+    positions: Arc<Positions>,
     pub(crate) processed: Arc<PurgeableOffsets>,
     pub(crate) horizon: Arc<SharedHorizon>,
 }
@@ -122,6 +126,12 @@ impl UpdaterHandle {
         } else {
             ticket
         }
+    }
+
+    /// Returns a database that a stream thread has used. Its offsets count at once, because the member may now rejoin.
+    pub(crate) fn release(&self, task: TaskId, database: TaskDatabase) {
+        self.positions.record(task, &database);
+        self.send(Command::Release(task, database));
     }
 
     pub(crate) fn send(&self, command: Command) {
@@ -142,6 +152,7 @@ pub(crate) struct UpdaterParts {
     pub(crate) globals: Arc<Globals>,
     pub(crate) standby_offsets: StandbyOffsets,
     pub(crate) engine: StateEngine,
+    pub(super) idle: IdleDatabases,
     pub(crate) consumer: Box<dyn Consumer>,
     pub(crate) admin: Box<dyn Admin>,
     pub(crate) commands: Receiver<Command>,
@@ -199,6 +210,7 @@ impl StateUpdater {
             sender,
             waker: waker.clone(),
             tickets: Arc::default(),
+            positions: positions.clone(),
             processed: Arc::new(PurgeableOffsets::new(&b.topology, id)),
             horizon: Arc::new(SharedHorizon::new(waker.clone())),
         };
@@ -211,6 +223,7 @@ impl StateUpdater {
             globals,
             standby_offsets: StandbyOffsets::new(b, client_id, waker.clone()),
             engine: b.engine.clone(),
+            idle: IdleDatabases::new(),
             consumer: restore_consumer(b, client_id, &waker)?,
             admin: b.cluster.admin(&format!("{client_id}-admin"))?,
             commands,
@@ -247,9 +260,11 @@ impl StateUpdater {
                 }
                 Ok(Command::Cancel(ticket)) => self.cancel(ticket),
                 Ok(Command::StartStandby(task, owner)) => self.standbys.start(task, owner, now),
-                Ok(Command::StopStandby(task, owner)) => self.standbys.revoke(task, owner, &mut self.parts, now),
-                Ok(Command::Close(name, database)) => self.parts.close(&name, database),
+                Ok(Command::StopStandby(task, owner)) => self.standbys.revoke(task, owner, &mut self.parts),
+                Ok(Command::Release(task, database)) => self.parts.release(task, Idle::new(database, false)),
+                Ok(Command::Close(task, database)) => self.parts.close(task, database),
                 Ok(Command::Wipe(name)) => {
+                    self.parts.idle.retain(|task, _| task_name(*task) != name);
                     self.parts.forget_offsets(&name);
                     wipe(&self.parts.engine, &name);
                 }
@@ -259,7 +274,8 @@ impl StateUpdater {
                         self.cancel(ticket);
                     }
                     self.parts.horizon.iter_mut().for_each(|horizon| horizon.close(now));
-                    self.standbys.close(&mut self.parts);
+                    self.standbys.stop_all(&mut self.parts);
+                    self.parts.close_idle();
                     return Next::Stopped;
                 }
                 Err(TryRecvError::Empty) => break,
@@ -268,6 +284,7 @@ impl StateUpdater {
         if let Err(e) = self.parts.consumer.serve() {
             tracing::debug!(error = %e, "could not poll the restore consumer");
         }
+        self.parts.close_unused(now.elapsed);
         self.clean_up(now);
         let mut next = self.standbys.step(&mut self.parts, now);
         let parts = &mut self.parts;
@@ -349,9 +366,11 @@ impl StateUpdater {
                     Ok(Progress::Waiting) => restoring(task, prepared, Next::WaitUntil(now.elapsed + BACKOFF)),
                     Err(e) => {
                         let name = task_name(request.task);
-                        close(&name, task.finish(self.parts.consumer.as_mut()));
+                        let database = task.finish(self.parts.consumer.as_mut());
+                        self.parts.release_after(&e, request.task, Idle::new(database, false));
                         let corruption = e.state_error().is_some_and(StateError::is_corruption);
                         if corruption {
+                            self.parts.forget_offsets(&name);
                             wipe(&self.parts.engine, &name);
                         }
                         if corruption || e.kind() == ErrorKind::Retry {
@@ -399,23 +418,21 @@ impl StateUpdater {
             if let Stage::Restoring(task, _) = stage {
                 // Keep the restored rows, which were written together with their offsets.
                 let database = task.finish(self.parts.consumer.as_mut());
-                self.parts.close(&task_name(request.task), database);
+                self.parts.release(request.task, Idle::new(database, false));
             }
         }
     }
 }
 
 impl UpdaterParts {
-    /// Starts restoring an open database.
-    pub(in crate::runtime) fn restore(
+    /// Fails if a changelog has lost records that the database lacks.
+    pub(in crate::runtime) fn check_changelogs(
         &mut self,
-        name: String,
-        mut database: TaskDatabase,
-        changelogs: Vec<Changelog>,
-        (tables, committed): (&[SourceTable], &[OffsetToCommit]),
-        purpose: Purpose,
-    ) -> Result<RestoringTask> {
-        for log in &changelogs {
+        database: &mut TaskDatabase,
+        changelogs: &[Changelog],
+        committed: &[OffsetToCommit],
+    ) -> Result<()> {
+        for log in changelogs {
             // The last offset of a changelog is a transaction marker. If the store lacks only that, it is whole.
             let ChangelogBounds { first, end } = log.bounds;
             if self.config.exactly_once()
@@ -431,11 +448,31 @@ impl UpdaterParts {
             );
             (self.completeness).check_read(self.admin.as_mut(), (&log.partition, &retained), from, committed)?;
         }
+        Ok(())
+    }
+
+    /// Starts restoring an open database.
+    pub(in crate::runtime) fn restore(
+        &mut self,
+        (task, database): (TaskId, TaskDatabase),
+        changelogs: Vec<Changelog>,
+        tables: &[SourceTable],
+        purpose: Purpose,
+    ) -> Result<RestoringTask> {
+        // An error drops the database.
+        self.positions.record_closed(task, &database);
         let replays = || in_source(tables).map(|table| &table.replay);
         let keyed = keys::keyed_stores(&self.topology, &self.application_id, database.specs());
         let is_in_source = |store: &str| replays().any(|replay| *replay.store_name == *store);
         let database = keys::migrate_unlogged(database, &keyed, is_in_source)?;
-        let restoring = RestoringTask::begin(name.into(), database, changelogs, purpose, self.consumer.as_mut())?;
+        let restoring = RestoringTask::begin(
+            task_name(task).into(),
+            database,
+            changelogs,
+            purpose,
+            self.consumer.as_mut(),
+        )?;
+        self.positions.record(task, restoring.database());
         Ok(restoring.replaying(replays()).converting_keys(&keyed))
     }
 
@@ -487,10 +524,6 @@ impl UpdaterParts {
             .map_err(retry_if_transient)?;
         self.views.update_partition_counts(&counts);
         Ok(())
-    }
-
-    pub(in crate::runtime) fn open_database(&self, subtopology: &Subtopology, name: &str) -> Result<TaskDatabase> {
-        open_database(&self.engine, name, subtopology)
     }
 }
 

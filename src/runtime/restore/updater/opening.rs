@@ -19,7 +19,9 @@ use crate::{
     restore::{Changelog, Purpose},
     runtime::{
         io::retry::retry_if_transient,
-        restore::{history::HistoryInputs, identity::TaskLogMetadata, lookups::Lookups, source_tables::SourceTable},
+        restore::{
+            history::HistoryInputs, identity::TaskLogMetadata, idle::Idle, lookups::Lookups, source_tables::SourceTable,
+        },
         shared::role::require_no_role,
     },
     state::internal::{StoreIndex, TaskDatabase},
@@ -142,7 +144,7 @@ impl StateUpdater {
         })
     }
 
-    /// Opens the databases in parallel. This can fail, for example because a standby replica still holds the lock.
+    /// Opens the databases in parallel. This can fail, for example because a database is already open.
     /// Errors are ignored here, because `open` tries again and handles them.
     fn open_databases(&self, subtopology: &Subtopology, plans: &mut [Result<OpeningPlan<'_>>]) {
         let specs = store_specs(subtopology);
@@ -186,33 +188,27 @@ impl StateUpdater {
         } = plan;
         let task = request.task;
         let name = task_name(task);
-        let mut standby = None;
-        let mut database = match self.standbys.take(task, &mut self.parts) {
-            Some(mut standby_database) => {
-                self.parts
-                    .discard_foreign_rows(&name, &mut standby_database, &changelogs, &tables)?;
-                standby = Some(checkpoints(&standby_database, &changelogs));
-                if is_injected(Mutant::CopyIsNotUsed) {
-                    for changelog in &changelogs {
-                        standby_database
-                            .wipe(changelog.store)
-                            .map_err(|e| Error::new(ErrorKind::State, e.to_string()))?;
-                    }
+        self.standbys.stop(task, &mut self.parts);
+        self.parts
+            .idle
+            .extend(database.map(|database| (task, Idle::new(database, false))));
+        let (database, (standby, mut checked_logs)) =
+            self.parts.take_database((task, subtopology), |parts, idle| {
+                let database = &mut idle.database;
+                parts.discard_foreign_rows(&name, database, &changelogs, &tables)?;
+                let mut standby = idle.was_replica.then(|| checkpoints(database, &changelogs));
+                if !idle.was_replica {
+                    parts.wipe_outdated(&name, database, &changelogs, wall_ms)?;
+                } else if is_injected(Mutant::CopyIsNotUsed) {
+                    (changelogs.iter().try_for_each(|log| database.wipe(log.store))).map_err(restore_error)?;
                 }
-                standby_database
-            }
-            None => {
-                let mut opened = database.map_or_else(|| self.parts.open_database(subtopology, &name), Ok)?;
-                self.parts
-                    .discard_foreign_rows(&name, &mut opened, &changelogs, &tables)?;
-                self.parts.wipe_outdated(&name, &mut opened, &changelogs, wall_ms)?;
-                opened
-            }
-        };
-        if extend_retentions(&mut database, &request.retained, &changelogs)? {
-            standby = None;
-        }
-        let mut checked_logs = Box::new(log_metadata.apply(&mut inputs, &mut changelogs, &mut database, wall_ms)?);
+                if extend_retentions(database, &request.retained, &changelogs)? {
+                    standby = None;
+                }
+                let checked_logs = Box::new(log_metadata.apply(&mut inputs, &mut changelogs, database, wall_ms)?);
+                parts.check_changelogs(database, &changelogs, &request.committed)?;
+                Ok((standby, checked_logs))
+            })?;
         history.apply(&mut inputs);
         checked_logs.history_ends = history.ends;
         for table in &mut tables {
@@ -223,7 +219,7 @@ impl StateUpdater {
         }
         let restoring = self
             .parts
-            .restore(name, database, changelogs, (&tables, &request.committed), Purpose::Run)?;
+            .restore((task, database), changelogs, &tables, Purpose::Run)?;
         let prepared = Prepared {
             tables,
             inputs,

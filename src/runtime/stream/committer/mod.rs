@@ -10,7 +10,7 @@ pub(super) use overlap::Recovery;
 use super::{
     context::{BACKOFF, ThreadContext, ThreadHandles},
     executor::{RoundOutcome, TaskExecutor},
-    tasks::{Runnable, TaskManager},
+    tasks::{Ending, Runnable, TaskManager},
 };
 use crate::{
     clock::Now,
@@ -126,6 +126,11 @@ impl Committer {
 
     pub(super) fn is_flushing(&self) -> bool {
         self.commit.is_flushing()
+    }
+
+    /// Returns whether an abort, or the start of the first producer, is in progress.
+    pub(super) fn is_starting_over(&self) -> bool {
+        self.commit.is_starting_over()
     }
 
     /// Returns whether the first producer is not ready yet.
@@ -295,6 +300,9 @@ impl Committer {
         let is_throttled = delay.is_some();
         let long_work = self.describe_long_step(tasks).or(delay);
         let is_abort_logged = std::mem::take(&mut self.is_abort_logged);
+        if self.output.take_disruption() && !is_throttled && !matches!(outcome, Outcome::Ready) {
+            self.limit.excuse();
+        }
         match outcome {
             Outcome::Ready => {}
             Outcome::Committed => {
@@ -422,7 +430,11 @@ impl Committer {
         }
         let is_immediate = !matches!(cause.class, ErrorClass::Migrated | ErrorClass::Corrupted);
         let pause = if is_immediate { Duration::ZERO } else { BACKOFF };
-        tasks.restart_all(now.elapsed + pause * self.aborts_in_a_row.min(BACKOFF_STEPS));
+        let ending = match cause.class {
+            ErrorClass::Corrupted => Ending::Reset,
+            _ => Ending::Aborted,
+        };
+        tasks.restart_all(ending, now.elapsed + pause * self.aborts_in_a_row.min(BACKOFF_STEPS));
         Ok(())
     }
 }

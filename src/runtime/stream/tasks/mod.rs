@@ -46,6 +46,17 @@ use crate::{
 /// The memory for records that wait for their turn in an ordered topology. Further records are spilled to disk.
 const HELD_IN_MEMORY_BYTES: usize = 16 << 20;
 
+/// What becomes of a task's work and its database when the task ends.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Ending {
+    /// Its work is committed. The database stays open for its next role.
+    Committed,
+    /// Its uncommitted work is dropped. The database stays open, because it has only committed rows.
+    Aborted,
+    /// Its uncommitted work is dropped, and the database is closed, because it has failed or must be opened differently.
+    Reset,
+}
+
 /// Owns the tasks of a thread and the consumer of their input.
 pub(super) struct TaskManager {
     // Tasks borrow batches from the consumer, so they must be dropped first.
@@ -164,11 +175,11 @@ impl TaskManager {
         self.corrupt_tasks.push(task.to_owned());
     }
 
-    /// Restarts every running task from its last commit, no earlier than `resume_at`.
-    pub(super) fn restart_all(&mut self, resume_at: Duration) {
+    /// Restarts every running task from its last commit, no earlier than `resume_at`. Queries keep reading open databases.
+    pub(super) fn restart_all(&mut self, ending: Ending, resume_at: Duration) {
         let running: Vec<TaskId> = self.running().map(Task::id).collect();
         for id in running {
-            self.restart_task(id);
+            self.return_to_start(id, ending);
         }
         for task in self.corrupt_tasks.drain(..) {
             self.cx.updater.send(Command::Wipe(task));
@@ -264,7 +275,7 @@ impl TaskManager {
         let _within = span.enter();
         for id in &lists.active {
             tracing::debug!(thread = self.cx.index, task = task_name(*id), "task revoked");
-            self.close_task(*id, true);
+            self.close_task(*id, Ending::Committed);
         }
         self.redistribute_memory();
         for id in lists.standby.iter().chain(&lists.warmup) {
@@ -275,11 +286,10 @@ impl TaskManager {
         self.link.acknowledge(self.owned());
     }
 
-    /// Closes all tasks. `clean` means that their work has been committed.
-    pub(super) fn close_all(&mut self, clean: bool) {
+    pub(super) fn close_all(&mut self, ending: Ending) {
         let all: Vec<TaskId> = self.slots.keys().copied().collect();
         for id in all {
-            self.close_task(id, clean);
+            self.close_task(id, ending);
         }
         let standby_tasks = std::mem::take(&mut self.standby_tasks);
         for id in standby_tasks.standby.into_iter().chain(standby_tasks.warmup) {
@@ -288,25 +298,29 @@ impl TaskManager {
         self.output.forget_positions();
     }
 
-    /// Restarts a running task from its last commit.
+    /// Restarts a task from its last commit, and opens its database again.
     fn restart_task(&mut self, id: TaskId) {
         self.cx.views.withdraw_active(id, self.link.member);
+        self.return_to_start(id, Ending::Reset);
+    }
+
+    fn return_to_start(&mut self, id: TaskId, ending: Ending) {
         if let Some(slot) = self.slots.get_mut(&id) {
             let before = slot.transition_to(Slot::Created);
-            self.release_slot(before, false);
+            self.release_slot(before, ending);
         }
     }
 
     /// Closes a task, removes its slot and drops its uncommitted writes.
-    fn close_task(&mut self, id: TaskId, clean: bool) {
+    fn close_task(&mut self, id: TaskId, ending: Ending) {
         self.cx.views.withdraw_active(id, self.link.member);
         self.preparation.forget(id);
         if let Some(slot) = self.slots.remove(&id) {
-            self.release_slot(slot, clean);
+            self.release_slot(slot, ending);
         }
     }
 
-    fn release_slot(&mut self, slot: Slot, clean: bool) {
+    fn release_slot(&mut self, slot: Slot, ending: Ending) {
         match slot {
             Slot::Running(task, preparations) => {
                 preparations.cancel(self.consumer.as_mut());
@@ -314,13 +328,14 @@ impl TaskManager {
                     self.consumer.unassign(partition);
                 }
                 task.unassign_journals(self.consumer.as_mut());
-                let name = task.name().to_string();
-                let (database, closed) = task.close(clean);
+                let (id, name) = (task.id(), task.name().to_string());
+                let (database, closed) = task.close(ending == Ending::Committed);
                 if let Err(e) = closed {
                     tracing::warn!(task = name, error = %e, "a processor could not be closed");
                 }
                 match database {
-                    Some(database) => self.cx.updater.send(Command::Close(name, database)),
+                    Some(database) if ending == Ending::Reset => self.cx.updater.send(Command::Close(id, database)),
+                    Some(database) => self.cx.updater.release(id, database),
                     None => tracing::error!(task = name, "the state of a closed task was not flushed to disk"),
                 }
             }

@@ -189,9 +189,7 @@ impl TaskManager {
             }
             // The task was revoked while it was being opened.
             Ok(task) => {
-                self.cx
-                    .updater
-                    .send(Command::Close(task_name(opened.task), task.database));
+                self.cx.updater.release(opened.task, task.database);
                 Ok(())
             }
             Err(e) => {

@@ -134,10 +134,10 @@ impl TaskManager {
             .extract_if(.., |(waiting, ..)| *waiting == ticket)
         {
             self.offsets.cancel(request);
-            self.cx.updater.send(Command::Close(task_name(id), task.database));
+            self.cx.updater.release(id, task.database);
         }
         for (_, id, task) in self.starts.waiting.extract_if(.., |(waiting, ..)| *waiting == ticket) {
-            self.cx.updater.send(Command::Close(task_name(id), task.database));
+            self.cx.updater.release(id, task.database);
         }
     }
 }

@@ -45,6 +45,10 @@ enum Progress {
     Due,
     NotBefore(Instant),
     InFlight,
+    /// The offsets were rejected for their generation, and the caller does not know yet.
+    Outdated,
+    /// It knows, and its next call brings another generation.
+    AwaitingGeneration,
     Done,
 }
 
@@ -53,7 +57,7 @@ impl Progress {
         match self {
             Self::Due => true,
             Self::NotBefore(at) => at <= now,
-            Self::InFlight | Self::Done => false,
+            Self::InFlight | Self::Outdated | Self::AwaitingGeneration | Self::Done => false,
         }
     }
 }
@@ -206,7 +210,21 @@ impl Transaction {
             self.enter(Phase::Committing);
             self.is_short = !self.has_sent_request;
             self.offsets = (!offsets.is_empty()).then(|| (offsets.into(), group.clone()));
+        } else if self.committing_offsets == Progress::AwaitingGeneration
+            && let Some((_, identity)) = &mut self.offsets
+        {
+            identity.clone_from(group);
+            self.committing_offsets = Progress::Due;
         }
+    }
+
+    /// Returns true once after the offsets were rejected for their generation.
+    pub(super) fn take_outdated_generation(&mut self) -> bool {
+        let is_outdated = self.committing_offsets == Progress::Outdated;
+        if is_outdated {
+            self.committing_offsets = Progress::AwaitingGeneration;
+        }
+        is_outdated
     }
 
     pub(super) fn offsets(&self) -> Option<&(Arc<[OffsetToCommit]>, GroupIdentity)> {
@@ -352,6 +370,10 @@ impl Transaction {
             }
             RequestOutcome::Rejected(ErrorAction::Ambiguous) => {
                 self.check_fencing();
+                return None;
+            }
+            RequestOutcome::Rejected(ErrorAction::NeedsGeneration) => {
+                self.committing_offsets = Progress::Outdated;
                 return None;
             }
             RequestOutcome::Lost if !self.implicit && call != Call::Initialise => self.may_have_duplicate = true,

@@ -6,12 +6,15 @@ use millstream_cluster::{
     Result,
     internal::{
         classic::{ClassicIdentity, ClassicResponse, SyncGroup},
-        codes::INCONSISTENT_GROUP_PROTOCOL,
+        codes::{INCONSISTENT_GROUP_PROTOCOL, UNKNOWN_SERVER_ERROR},
     },
 };
 
 use super::{ClassicGroup, DelayedResponse, State, member::Waiting, rebalance_in_progress, unknown_member};
 use crate::errors::ToError;
+
+/// Kafka stores a group as one record. This is the default `max.message.bytes` of `__consumer_offsets`.
+const MAX_GROUP_BYTES: usize = 1 << 20;
 
 impl ClassicGroup {
     pub(super) fn sync(
@@ -28,6 +31,18 @@ impl ClassicGroup {
             return Err(INCONSISTENT_GROUP_PROTOCOL.error(text));
         }
         let state = self.state;
+        let subscriptions = self
+            .members
+            .values()
+            .filter_map(|member| member.subscription(&self.protocol));
+        let payloads = sync.assignments.iter().map(|(_, bytes)| bytes).chain(subscriptions);
+        if state == State::CompletingRebalance
+            && self.is_leader(member_id)
+            && payloads.map(Vec::len).sum::<usize>() > MAX_GROUP_BYTES
+        {
+            self.prepare_rebalance(now_ms);
+            return Err(UNKNOWN_SERVER_ERROR.error("The group cannot be stored."));
+        }
         let member = self.member_mut(&sync.identity)?;
         match state {
             State::Empty => Err(unknown_member(member_id)),

@@ -194,19 +194,37 @@ fn removed_member_rejoins_after_dropping_its_tasks() {
 }
 
 #[test]
-fn tasks_are_lost_when_the_session_expires() {
-    let mut a = Script::settled(&[1]);
-    let sent_ms = a.now_ms - HEARTBEAT_MS;
-    while a.log.last().is_none_or(|line| line != "LOST") {
-        a.fail(-195).wake();
+fn after_a_session_timeout_the_coordinator_decides_whether_the_tasks_are_lost() {
+    for is_removed in [false, true] {
+        let mut a = Script::settled(&[1]);
+        let sent_ms = a.now_ms - HEARTBEAT_MS;
+        while !a.member.is_unconfirmed() {
+            a.fail(-195).wake();
+        }
+        assert!(a.now_ms <= sent_ms + i64::from(SESSION_MS), "{}", a.now_ms);
+        while a.now_ms < 10 * i64::from(SESSION_MS) {
+            if a.member.next_wake_ms() < i64::MAX {
+                a.wake();
+            }
+            a.fail(-195);
+        }
+        assert!(a.member.is_unconfirmed() && !a.log.contains(&"LOST".into()));
+        match is_removed {
+            true => a.wake().fail(25),
+            false => a.wake().respond(Response::Beaten),
+        };
+        assert!(!a.member.is_unconfirmed());
+        assert_eq!(a.log.contains(&"LOST".into()), is_removed);
     }
-    assert!(a.now_ms <= sent_ms + i64::from(SESSION_MS), "{}", a.now_ms);
-    // The response in flight belongs to the lost membership.
-    let mut b = Script::settled(&[1]);
-    b.wake()
-        .owns(&[])
-        .respond(Response::Beaten)
-        .expect(&["LOST", "join new -1 []"]);
+}
+
+#[test]
+fn a_member_without_a_session_does_not_wait_for_the_coordinator_to_leave() {
+    let mut a = Script::settled(&[1]);
+    a.wake();
+    assert!(a.member.is_unconfirmed());
+    a.member.leave();
+    a.step(None).expect(&["LOST", "LEFT"]);
 }
 
 #[test]

@@ -84,6 +84,8 @@ pub struct Output {
     has_refused_timestamp: Cell<bool>,
     /// Whether a rejection has failed the work since the last commit, and a retry can help.
     is_abort_by_rejection: Cell<bool>,
+    /// Whether a replaced producer was disrupted, since [`take_disruption`](Self::take_disruption).
+    was_disrupted: Cell<bool>,
     overlap: overlap::Overlap,
 }
 
@@ -121,6 +123,7 @@ impl Output {
             wall_ms: Cell::new(0),
             invalid_timestamp: Cell::new(false),
             is_abort_by_rejection: Cell::new(false),
+            was_disrupted: Cell::new(false),
             overlap: overlap::Overlap::default(),
         };
         output.renew()?;
@@ -138,6 +141,7 @@ impl Output {
         self.collect_acknowledged();
         self.overlap.discard_held_output();
         self.rejections.aborted();
+        self.was_disrupted.set(self.take_disruption());
         // Drop the old producer first: two incarnations must never coexist.
         *self.producer.borrow_mut() = None;
         self.producer_generation
@@ -395,6 +399,11 @@ impl Output {
     /// Returns whether the producer may begin another transaction.
     pub fn is_settled(&self) -> bool {
         self.producer.borrow().as_ref().is_none_or(|p| p.is_settled())
+    }
+
+    /// Returns whether a connection has failed, or a leader or coordinator has moved, since the last call.
+    pub fn take_disruption(&self) -> bool {
+        self.was_disrupted.take() | self.with_producer(|p| Ok(p.take_disruption())).unwrap_or(false)
     }
 
     pub fn poll_abort(&self) -> Result<Step<()>> {
