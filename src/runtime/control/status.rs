@@ -3,7 +3,10 @@
 use std::time::Duration;
 
 use crate::{
-    cluster::{ClusterError, ErrorClass, internal::codes::UNKNOWN_SERVER_ERROR},
+    cluster::{
+        ClusterError, ErrorClass,
+        internal::codes::{REBALANCE_IN_PROGRESS, UNKNOWN_SERVER_ERROR},
+    },
     config::StreamsConfig,
     error::{Error, ErrorKind},
     log_throttle,
@@ -142,13 +145,13 @@ impl CoordinatorOutage {
     pub(super) fn record_result(&mut self, state: &StateMachine, error: Option<&ClusterError>, now: Duration) {
         let error = error.filter(|e| is_transient(e.class));
         state.set_coordinator_error(error.map(|e| e.message.clone()));
-        let Some(error) = error else {
+        // The client logs brokers that it cannot reach, and a rebalance is a sign of life.
+        let Some(error) = error.filter(|e| !e.is_unreachable() && e.code != REBALANCE_IN_PROGRESS) else {
             self.since = None;
             return;
         };
         let since = *self.since.get_or_insert(now);
         if now >= since + OUTAGE_WARNING_DELAY
-            && !error.is_unreachable()
             && let Some(left_out) = log_throttle::left_out(&error.message)
         {
             tracing::warn!(%error, left_out, "no usable response from the group coordinator; retrying");

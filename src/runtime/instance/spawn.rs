@@ -15,7 +15,6 @@ use crate::{
     cluster::internal::Waker,
     dsl::internal::repeats::Repeats,
     error::{Error, ErrorKind, Result},
-    log_throttle,
     metrics::{summary::Summary, waits::WaitLog},
     runtime::{
         Next,
@@ -310,15 +309,18 @@ fn join_service(thread: JoinHandle<()>) {
     }
 }
 
-/// Logs a stall, or else what results wait for. Checks at most once a second.
-fn log_delays(b: &Blueprint, waits: &mut WaitLog, now: Duration, check_at: &mut Duration) {
+/// Logs a stall once a minute, or else what results wait for. Checks at most once a second.
+fn log_delays(b: &Blueprint, waits: &mut WaitLog, now: Duration, (check_at, warn_at): &mut (Duration, Duration)) {
     if now < *check_at {
         return;
     }
     *check_at = now + Duration::from_secs(1);
     let commits = b.state.stall(now, b.config.effective_commit_interval());
     match crate::runtime::Stall::of_instance(commits, &b.metrics, now) {
-        Some(stall) if log_throttle::left_out(&stall.to_string()).is_some() => tracing::warn!("{stall}"),
+        Some(stall) if now >= *warn_at => {
+            *warn_at = now + Duration::from_secs(60);
+            tracing::warn!("{stall}");
+        }
         Some(_) => {}
         None => waits.step(&b.metrics, &b.config, &b.topology, now),
     }
@@ -360,14 +362,14 @@ impl StreamThreads {
     /// Monitors the stream threads until all have ended.
     fn supervise(&mut self, warnings: &Repeats) {
         let b = self.assembly.blueprint.clone();
-        let (mut check_at, mut waits) = (Duration::ZERO, WaitLog::default());
+        let (mut times, mut waits) = (Default::default(), WaitLog::default());
         let mut summary = Summary::new(&b.metrics, self.clock.now());
         let mut count = self.threads.len();
         // Without stream threads, the global thread runs until a stop is requested.
         while !self.threads.iter().all(JoinHandle::is_finished) || (self.threads.is_empty() && !b.stop.requested()) {
             b.clock.tick();
             let now = self.clock.now();
-            log_delays(&b, &mut waits, now.elapsed, &mut check_at);
+            log_delays(&b, &mut waits, now.elapsed, &mut times);
             summary.step(&b.metrics, b.state.state() == State::Running, now);
             warnings.log_due(now.elapsed);
             b.metrics.disorder().log_due(now.elapsed);

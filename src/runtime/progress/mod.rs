@@ -578,7 +578,8 @@ fn round_down(time: i64, tolerance: Duration) -> i64 {
 
 fn warn(error: &cluster::ClusterError) {
     const MESSAGE: &str = "offsets cannot be looked up, so ordered records wait for idle partitions; retrying";
-    if error.is_unreachable() {
+    // If such an error lasts, the client, the consumer or the member reports its cause.
+    if error.class == cluster::ErrorClass::Retry {
         tracing::debug!(%error, "{MESSAGE}");
     } else if let Some(left_out) = log_throttle::left_out(MESSAGE) {
         tracing::warn!(%error, left_out, "{MESSAGE}");

@@ -179,12 +179,7 @@ fn transactions() {
         producer_action(CommitOffsets),
         &java(&[(&[7], Reroute), (&[22, 25], Fenced), (&[30, 82], Abort)]),
         &[
-            (
-                &[22],
-                Fenced,
-                Retry,
-                "the transaction stays open, and takes the new generation",
-            ),
+            (&[22], Fenced, Retry, "it takes the new generation"),
             (&[82], Abort, Fenced, "another member has the tasks"),
             (&[110, 113], Fail, Fenced, "another member may have the tasks"),
             SERVER_ERROR,

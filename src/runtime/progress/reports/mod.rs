@@ -15,7 +15,7 @@ mod upstream;
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use channel::{Channel, RETURN_TIMEOUT};
+use channel::Channel;
 pub(crate) use finish::{Chain, Finished, InputTimes};
 use outputs::Outputs;
 use peers::{HEARTBEAT_INTERVAL, Peers, is_awaited};
@@ -38,6 +38,8 @@ use crate::{
 /// How long partitions may be unreported before they get markers. A start or a rebalance then needs none.
 const MARKER_DELAY: Duration = Duration::from_secs(2);
 const MAX_BACKOFF: Duration = Duration::from_secs(30);
+/// A shorter failure of the topic is usually part of an outage, which the client logs.
+const WARNING_DELAY: Duration = Duration::from_secs(60);
 /// Each other instance adds this to the time between two fetches of reports. One fetch for each report would make the
 /// broker's requests grow with the square of the instances.
 const PAUSE_PER_PEER: Duration = Duration::from_millis(5);
@@ -241,7 +243,7 @@ impl ProgressExchange {
         let (since, is_logged) = self.outage.get_or_insert((now, false));
         let lasting = now.saturating_sub(*since);
         self.open_at = now + lasting.clamp(INTERVAL, MAX_BACKOFF);
-        if (lasting >= RETURN_TIMEOUT && !error.is_unreachable() || AUTHORIZATION_ERRORS.contains(&error.code))
+        if (lasting >= WARNING_DELAY && !error.is_unreachable() || AUTHORIZATION_ERRORS.contains(&error.code))
             && !std::mem::replace(is_logged, true)
         {
             tracing::warn!(

@@ -88,7 +88,6 @@ pub(crate) struct OpenedTask {
     pub(crate) checked_logs: Box<CheckedLogs>,
 }
 
-#[expect(clippy::large_enum_variant, reason = "commands are rare")]
 pub(crate) enum Command {
     Open(OpenRequest),
     /// Cancels the request with this ticket.
@@ -268,16 +267,7 @@ impl StateUpdater {
                     self.parts.forget_offsets(&name);
                     wipe(&self.parts.engine, &name);
                 }
-                Ok(Command::Stop) | Err(TryRecvError::Disconnected) => {
-                    while let Some((request, _)) = self.tasks.first() {
-                        let ticket = request.ticket;
-                        self.cancel(ticket);
-                    }
-                    self.parts.horizon.iter_mut().for_each(|horizon| horizon.close(now));
-                    self.standbys.stop_all(&mut self.parts);
-                    self.parts.close_idle();
-                    return Next::Stopped;
-                }
+                Ok(Command::Stop) | Err(TryRecvError::Disconnected) => return self.stop(now),
                 Err(TryRecvError::Empty) => break,
             }
         }
@@ -323,6 +313,16 @@ impl StateUpdater {
         }
         self.open_all(due, now);
         next
+    }
+
+    fn stop(&mut self, now: Now) -> Next {
+        while let Some(ticket) = self.tasks.first().map(|(request, _)| request.ticket) {
+            self.cancel(ticket);
+        }
+        self.parts.horizon.iter_mut().for_each(|horizon| horizon.close(now));
+        self.standbys.stop_all(&mut self.parts);
+        self.parts.close_idle();
+        Next::Stopped
     }
 
     fn clean_up(&mut self, now: Now) {
