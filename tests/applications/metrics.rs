@@ -123,17 +123,17 @@ async fn standby_stores_are_reported_separately_from_active_ones() {
     let mut apps = Vec::new();
     for dir in &dirs {
         let app = support::app(dir.path()).standby_replicas(1);
-        apps.push(app.start_on(cluster.clone(), word_count()).await.unwrap());
+        apps.push(support::running_app(app, &cluster, word_count()).await);
     }
-    // Each instance has standby replicas of the other instance's tasks, so both instances report every store. The
-    // assignor balances the number of tasks, and may give all stateful tasks to one instance.
+    // Each instance has standby replicas of the other instance's tasks, so both instances report every store.
     let reports = || -> Vec<_> { apps.iter().map(|app| app.metrics_handle().report()).collect() };
     let standbys = || -> Vec<_> {
         let stores = reports().into_iter().flat_map(|report| report.stores);
         stores.filter(|store| store.is_copy).collect()
     };
     let tasks = PARTITIONS as usize;
-    let is_balanced = |r: &MetricsReport| r.tasks.len() == tasks && r.stores.len() == tasks;
+    let is_shared = |r: &MetricsReport| (1..tasks).contains(&r.stores.iter().filter(|store| store.is_copy).count());
+    let is_balanced = |r: &MetricsReport| r.tasks.len() == tasks && r.stores.len() == tasks && is_shared(r);
     until("the assignment", || {
         reports().iter().all(is_balanced) && standbys().len() == tasks
     })

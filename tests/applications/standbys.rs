@@ -19,13 +19,10 @@ use millstream::{
 
 const CHANGELOG: &str = "word-count-counts-changelog";
 
-fn cluster(protocol: GroupProtocol) -> MemoryCluster {
+fn cluster() -> MemoryCluster {
     support::init_logging();
     let config = MemoryClusterConfig {
         heartbeat_interval_ms: 200,
-        // Let both instances join before the first assignment. If the first instance started with all tasks, it would
-        // later keep only the stateless tasks, and the second instance would have nothing to replicate.
-        initial_rebalance_delay_ms: if protocol == GroupProtocol::Streams { 5_000 } else { 0 },
         ..MemoryClusterConfig::default()
     };
     cluster_with_config(config, &["lines", "counts"], PARTITIONS)
@@ -57,9 +54,9 @@ async fn assert_standby_promotion(protocol: GroupProtocol) {
     // on a busy machine.
     let session = Duration::from_secs(6);
     let app = |dir: &Path| app(dir).group_protocol(protocol).session_timeout(session);
-    let cluster = cluster(protocol);
+    let cluster = cluster();
     let dirs = [tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap()];
-    let first = start_app(app(dirs[0].path()), &cluster, word_count()).await;
+    let first = running_app(app(dirs[0].path()), &cluster, word_count()).await;
     let second = start_app(app(dirs[1].path()), &cluster, word_count()).await;
     let mut lines = Lines::new(&cluster);
     let start = Instant::now();

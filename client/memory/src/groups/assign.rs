@@ -85,7 +85,10 @@ impl Assignor<'_> {
         earlier: impl Fn(&TaskLists) -> &Vec<TaskId>,
     ) -> bool {
         let mut has_assigned = false;
-        for task in earlier(&self.candidates[at].previous) {
+        // By partition first, so that a member that has too many gives up tasks of each sub-topology.
+        let mut previous = Vec::from_iter(earlier(&self.candidates[at].previous));
+        previous.sort_by_key(|task| (task.partition, task.subtopology));
+        for task in previous {
             if self.assigned[at].active.len() < limit && unassigned.remove(task) {
                 self.assigned[at].active.push(*task);
                 has_assigned = true;
