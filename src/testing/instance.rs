@@ -264,8 +264,11 @@ impl Instance {
             .external
             .as_ref()
             .map(|external| external.adapters(&calls, &self.world));
+        let mut config = (*version.config).clone();
+        // Each instance has an address of its own.
+        (config.application_server.iter_mut()).for_each(|(host, _)| *host = format!("instance-{}.{host}", self.index));
         let startup = Startup {
-            config: (*version.config).clone(),
+            config,
             topology: version.topology.clone(),
             engine: StateEngine::on_memory_disk(&self.disk),
             warm_start: super::history::warm_start(plan, &version.topology, &cluster, &self.world)?,

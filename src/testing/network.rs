@@ -33,6 +33,10 @@ impl InstanceNetwork {
                 false => vec![(now + REQUEST_TIMEOUT_US, DeliveryStage::Lose(NetworkError::TimedOut))],
             };
         }
+        if now < world.network.silent_until_us && world.is_unavailable(kind) {
+            world.count_event("request to a silent broker");
+            return vec![(now + REQUEST_TIMEOUT_US, DeliveryStage::Lose(NetworkError::TimedOut))];
+        }
         let (request_latency_us, response_latency_us) = (world.latency_us(), world.latency_us());
         let arrival = world.arrival(connection, request_latency_us);
         if let Some((event, code)) = self.rejection(world, kind) {

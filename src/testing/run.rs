@@ -222,7 +222,8 @@ impl<'a> Simulation<'a> {
             |i: &&Instance| self.plan.follower.is_none() || i.config.application_id == self.plan.config.application_id;
         let disks = self.instances.iter().filter(is_checked).map(|i| (i.index, &i.disk));
         let (records, rows) = self.checker.finish(&self.plan, disks, self.compacted)?;
-        let misfits = self.record_totals(rows);
+        let (misfits, changes) = (self.record_totals(rows), self.checker.changelog_records()?);
+        lock(&self.world).happened.insert("record in a changelog", changes);
         // A promoted standby replica should never reread its changelog. The exception is a run that has cleaned the
         // logs: if retention deletes records that are being restored, restoration starts again from the beginning.
         if misfits > 0 && !self.compacted {
@@ -558,8 +559,11 @@ impl<'a> Simulation<'a> {
         let mut world = lock(&self.world);
         let before_ms = world.now_us / MS;
         world.now_us += by_us;
-        let passed_ms = world.now_us / MS - before_ms;
+        let (passed_ms, failover_ms) = (world.now_us / MS - before_ms, world.network.failover_until_us / MS);
         drop(world);
+        if before_ms < failover_ms {
+            millstream_memory::internal::restart_sessions(&self.cluster, (EPOCH_MS + failover_ms).cast_signed());
+        }
         self.clock.advance(i64::try_from(passed_ms).unwrap_or(i64::MAX));
     }
 
@@ -576,6 +580,7 @@ impl<'a> Simulation<'a> {
             ("commit", total(|c| c.commits)),
             ("abort", total(|c| c.aborts)),
             ("record restored", total(|c| c.records_restored)),
+            ("record copied", total(|c| c.standby_records)),
             ("record dropped", total(|c| c.records_dropped)),
             ("record out of order", total(|c| c.records_out_of_order)),
             ("copy of a task's state taken over", total(|c| c.standby_takeovers)),

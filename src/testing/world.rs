@@ -73,6 +73,10 @@ pub(super) struct NetworkConditions {
     pub(super) group_unavailable_until_us: u64,
     pub(super) transactions_unavailable_until_us: u64,
     pub(super) leaders_unavailable_until_us: u64,
+    /// Until this time the group has no coordinator. The next one starts new sessions.
+    pub(super) failover_until_us: u64,
+    /// Until this time an unavailable broker does not respond, instead of rejecting requests.
+    pub(super) silent_until_us: u64,
     /// The time until which each instance is unreachable.
     pub(super) cut_off_until_us: Vec<u64>,
     /// How long each instance is unreachable after its next commit begins.

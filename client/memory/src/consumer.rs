@@ -165,6 +165,9 @@ impl Consumer for MemoryConsumer {
             if read.at_end {
                 broker.wake_on_append(self.consumer_id, partition);
             }
+            if !read.records.is_empty() {
+                broker.topics.require_topic(&partition.topic)?.fetches += 1;
+            }
             Ok(read)
         });
         let read = match response {

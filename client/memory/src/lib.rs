@@ -57,6 +57,16 @@ pub mod internal {
         });
     }
 
+    /// Starts a new session for each member at this time, as a new coordinator does.
+    pub fn restart_sessions(cluster: &crate::MemoryCluster, at_ms: i64) {
+        cluster.with_broker(|broker| broker.groups.restart_sessions(at_ms, broker.config.session_timeout_ms));
+    }
+
+    /// Returns how many fetches of a topic have returned records.
+    pub fn fetches(cluster: &crate::MemoryCluster, topic: &str) -> u64 {
+        cluster.with_broker(|broker| broker.topics.require_topic(topic).map_or(0, |topic| topic.fetches))
+    }
+
     pub mod transport {
         pub use crate::transport::*;
     }

@@ -123,6 +123,7 @@ pub(crate) struct Topic {
     pub(crate) partitions: Vec<PartitionLog>,
     /// Whether clients lack the ACL to read the settings.
     pub(crate) hides_settings: bool,
+    pub(crate) fetches: u64,
 }
 
 /// All topics by name, in name order.
@@ -223,6 +224,7 @@ impl Topics {
                 vacant.insert(Topic {
                     id: self.last_id,
                     hides_settings: false,
+                    fetches: 0,
                     config,
                     replicas: usize::try_from(info.replication_factor).unwrap_or(0).max(1),
                     partitions: (0..count).map(|_| PartitionLog::default()).collect(),

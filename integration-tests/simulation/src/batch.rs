@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use millstream::testing::{Failure, Run};
 
 use super::combinations::{self, Combination, Mode, Pairs, Verdicts};
-use super::{REQUIRED_EVENTS, Scenario, clean_shutdown, history, lifecycle, operators, scenario};
+use super::{REQUIRED_EVENTS, Scenario, history, lifecycle, operators, planned, scenario};
 use crate::history::{Invariant, Report, check};
 
 const LIFECYCLE: &str = "lifecycle";
@@ -67,8 +67,11 @@ pub fn run_seed(scenario: &Scenario, seed: u64, tally: &mut Totals) -> Result<Re
             let report = check(&history(&scenario.about, run.observed(), &BTreeMap::new()));
             let outcome = report
                 .verdict()
-                .and_then(|_| clean_shutdown::check_no_reprocessing(scenario, &run))
-                .map(|()| report);
+                .and_then(|_| planned::check_cost(scenario, &run))
+                .inspect(|is_planned| {
+                    *tally.happened.entry("only planned events").or_default() += u64::from(*is_planned)
+                })
+                .map(|_| report);
             (run.happened().clone(), outcome)
         }
         Err(failure) => (failure.happened().clone(), Err(failure.to_string())),

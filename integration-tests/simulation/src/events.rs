@@ -1,7 +1,7 @@
 //! The events that a large batch of simulations must cover.
 
 /// The names of the simulator events that must each occur in a large batch. A fault that never occurred was not tested.
-pub const REQUIRED_EVENTS: [&str; 58] = [
+pub const REQUIRED_EVENTS: [&str; 61] = [
     "EndTxn arrives late",
     "InitProducerId arrives late",
     "Produce arrives late",
@@ -19,6 +19,7 @@ pub const REQUIRED_EVENTS: [&str; 58] = [
     "response to an abandoned heartbeat",
     "commit",
     "copy of a task's state taken over",
+    "coordinator failed over",
     "coordinator or leader moves",
     "cut off",
     "cut off in the middle of a commit",
@@ -32,12 +33,14 @@ pub const REQUIRED_EVENTS: [&str; 58] = [
     "late offsets refused",
     "member fenced",
     "offsets unstable",
+    "only planned events",
     "partitions added",
     "paused",
     "paused beyond its session",
     "power cut that lost state",
     "producer fenced",
     "record dropped",
+    "request to a silent broker",
     "record restored",
     "refused: as if replaced",
     "refused: no right",

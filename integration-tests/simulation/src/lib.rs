@@ -3,7 +3,6 @@
 
 pub mod applications;
 mod batch;
-mod clean_shutdown;
 pub mod combinations;
 mod events;
 pub mod fold;
@@ -15,6 +14,7 @@ pub mod mutants;
 mod mutation;
 mod observed;
 pub mod operators;
+mod planned;
 pub mod random;
 mod scenarios;
 pub mod topic_rules;

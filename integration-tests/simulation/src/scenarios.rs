@@ -24,6 +24,7 @@ pub struct Scenario {
     pub simulator: Simulator,
     /// The description of the run, which is the first line of its history file.
     pub about: RunHeader,
+    pub(super) instances: usize,
 }
 
 /// A random number generator for choosing settings. It is independent of the generator that the simulator uses.
@@ -123,9 +124,7 @@ pub(super) fn scenario_with<E: std::fmt::Display>(
             input::of(application, topic, records),
         );
     }
-    if !exactly_once && !application.tolerates_zombies() {
-        simulator = simulator.faults(faults_without_zombies());
-    }
+    simulator = simulator.faults(faults(seed, exactly_once || application.tolerates_zombies()));
     if application == Application::GlobalTableJoin {
         // A global store that cannot be read or written stops the instance, and a supervisor restarts it.
         simulator = simulator.restart_after(|error| error.kind() == ErrorKind::State);
@@ -147,6 +146,7 @@ pub(super) fn scenario_with<E: std::fmt::Display>(
         name,
         simulator: watch::with_output_checks(simulator, application, exactly_once),
         about,
+        instances,
     })
 }
 
@@ -171,6 +171,18 @@ pub(super) fn commits_when_idle(seed: u64) -> bool {
 /// Returns true for three seeds in ten, which get `with_admin_changes`. It uses no random number, for the same reason.
 fn has_admin_changes(seed: u64) -> bool {
     matches!(seed % CLASSIC_SEEDS % 10, 5 | 7 | 9)
+}
+
+/// One seed in ten has only planned events.
+fn faults(seed: u64, tolerates_zombies: bool) -> Faults {
+    match seed % CLASSIC_SEEDS % 10 {
+        8 => Faults {
+            restarts: true,
+            ..Faults::none()
+        },
+        _ if tolerates_zombies => Faults::all(),
+        _ => faults_without_zombies(),
+    }
 }
 
 /// Applies the group settings if `protocol` is classic. A streams group takes these settings from the cluster instead.

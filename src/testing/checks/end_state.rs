@@ -65,6 +65,21 @@ impl Checker {
         Ok((records, rows))
     }
 
+    pub(in crate::testing) fn changelog_records(&mut self) -> CheckResult<u64> {
+        let mut records = 0;
+        for topic in self
+            .cluster
+            .topics()
+            .iter()
+            .filter(|topic| topic.ends_with("-changelog"))
+        {
+            for partition in self.partitions(topic)? {
+                records += super::read(&self.cluster, &partition, Isolation::ReadCommitted, 0)?.len() as u64;
+            }
+        }
+        Ok(records)
+    }
+
     fn check_no_open_transactions(&mut self) -> CheckResult {
         for topic in self.cluster.topics() {
             for partition in self.partitions(&topic)? {

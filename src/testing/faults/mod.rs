@@ -24,7 +24,7 @@ pub struct Faults {
     pub losses: bool,
     /// An instance is temporarily cut off from the cluster.
     pub cut_offs: bool,
-    /// Coordinators and leaders move, so requests are temporarily rejected.
+    /// Coordinators and leaders move, so requests are rejected or ignored, for up to 9 s.
     pub moves: bool,
     /// The wall clock of an instance jumps by up to an hour in either direction, or by 30 s with an exact topology.
     pub clock_jumps: bool,

@@ -15,6 +15,8 @@ use crate::testing::{
     world::World,
 };
 
+/// Kafka's `broker.session.timeout.ms`, which is longer than the session of an exact application.
+const FAILOVER_US: u64 = 9 * SECOND;
 const HOUR_MS: u64 = 3_600_000;
 
 /// Follow-up work that a fault requires from the simulation loop.
@@ -182,13 +184,31 @@ fn inject_network_fault(world: &mut World, victim: usize, fault: FaultKind) {
         _ => {
             let until = now + world.random.log_uniform(20 * MS, 5 * SECOND);
             world.record_fault(None, "coordinator or leader moves");
+            if until.is_multiple_of(2) {
+                world.network.silent_until_us = until;
+            }
             match world.random.next_below(3) {
+                0 if until > now + SECOND => fail_over(world),
                 0 => world.network.group_unavailable_until_us = until,
                 1 => world.network.transactions_unavailable_until_us = until,
                 _ => world.network.leaders_unavailable_until_us = until,
             }
         }
     }
+}
+
+/// The broker of the group's coordinator dies, or goes silent. It also had partitions and transactions.
+fn fail_over(world: &mut World) {
+    world.count_event("coordinator failed over");
+    let (until, network) = (world.now_us + FAILOVER_US, &mut world.network);
+    if network.silent_until_us > world.now_us {
+        network.silent_until_us = until;
+    }
+    (network.group_unavailable_until_us, network.failover_until_us) = (until, until);
+    (
+        network.transactions_unavailable_until_us,
+        network.leaders_unavailable_until_us,
+    ) = (until, until);
 }
 
 /// Takes over a transactional ID, which fences its current producer.

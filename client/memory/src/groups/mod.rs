@@ -92,6 +92,16 @@ impl Groups {
         }
     }
 
+    pub(crate) fn restart_sessions(&mut self, at_ms: i64, streams_timeout_ms: i64) {
+        for group in self.by_id.values_mut() {
+            match &mut group.membership {
+                Membership::None => {}
+                Membership::Streams(group) => group.restart_sessions(at_ms + streams_timeout_ms),
+                Membership::Classic(group) => group.restart_sessions(at_ms),
+            }
+        }
+    }
+
     /// Returns whether a member of a classic group is waiting for others.
     pub(crate) fn has_waiting_member(&self) -> bool {
         let mut groups = self.by_id.values();

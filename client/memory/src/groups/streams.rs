@@ -62,6 +62,12 @@ impl StreamsGroup {
         }
     }
 
+    pub(super) fn restart_sessions(&mut self, deadline_ms: i64) {
+        self.members
+            .values_mut()
+            .for_each(|member| member.session_deadline_ms = deadline_ms);
+    }
+
     /// Removes the members that have timed out, and returns their number.
     pub(super) fn expire_members(&mut self, now_ms: i64) -> u64 {
         let late = |m: &Member| m.session_deadline_ms <= now_ms || m.revoke_deadline_ms.is_some_and(|at| at <= now_ms);

@@ -2,6 +2,10 @@
 use super::{ClassicGroup, State};
 
 impl ClassicGroup {
+    pub(crate) fn restart_sessions(&mut self, at_ms: i64) {
+        self.members.values_mut().for_each(|member| member.renew_session(at_ms));
+    }
+
     /// Runs the timers that are due, and returns the number of members that timed out.
     pub(crate) fn run_timers(&mut self, now_ms: i64) -> u64 {
         self.pending_member_ids.retain(|_, until_ms| *until_ms > now_ms);

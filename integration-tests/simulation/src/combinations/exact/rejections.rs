@@ -82,7 +82,7 @@ pub(super) fn errors_of_start(mut plan: Plan) -> Result<Vec<millstream::Error>, 
     }
     let mut errors = Vec::new();
     let run = simulator.instances(1).faults(Faults::none()).script(0, false, |stage| {
-        for _ in 0..10_000 {
+        for _ in 0..60_000 {
             errors = stage.advance(millis(1))?;
             if !errors.is_empty() || stage.has_started(0) {
                 return Ok(());

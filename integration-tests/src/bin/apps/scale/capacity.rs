@@ -12,10 +12,13 @@ const START_S: u64 = 60;
 const WARM_UP_S: u64 = 5;
 const PERIOD_S: u64 = 10;
 const RECORDS: i64 = (RATE * (WARM_UP_S + PERIOD_S)).cast_signed();
+const REPORTS: &str = "app-millstream-progress";
 const KEYS: i64 = 7;
 
 pub(super) fn run(sizes: &[i32]) -> Result<(), BoxError> {
-    println!("| Partitions | Instances | Reports read | kB of reports read |\n|---|---|---|---|");
+    println!(
+        "| Partitions | Instances | Reports read | kB of reports read | Fetches of reports |\n|---|---|---|---|---|"
+    );
     for &partitions in sizes {
         let instances = partitions.unsigned_abs().div_ceil(PARTITIONS_PER_INSTANCE) as usize;
         let builder = StreamsBuilder::exact();
@@ -26,11 +29,14 @@ pub(super) fn run(sizes: &[i32]) -> Result<(), BoxError> {
             Materialized::new().caching(false),
         );
         digests.to_stream().to("out");
-        let mut simulator = Simulator::new(StreamsConfig::new("app"), builder.build()?)
-            .instances(instances)
-            .faults(Faults::none())
-            .topic("in", partitions)
-            .topic("out", 1);
+        let mut simulator = Simulator::new(
+            StreamsConfig::new("app").application_server("shop", 8080),
+            builder.build()?,
+        )
+        .instances(instances)
+        .faults(Faults::none())
+        .topic("in", partitions)
+        .topic("out", 1);
         for n in 0..RECORDS {
             let written = seconds(START_S) + millis(1_000 * n.unsigned_abs() / RATE);
             simulator = simulator
@@ -75,7 +81,10 @@ fn measure(stage: &mut Stage<'_>, (partitions, instances): (i32, usize)) -> Resu
         return Err(format!("the {} results differ from the {RECORDS} of the model", found.len()).into());
     }
     let (reports, kilobytes) = (rates[0], rates[1] / 1_000.0);
-    println!("| {partitions} | {instances} | {reports:.0} | {kilobytes:.0} |");
+    println!(
+        "| {partitions} | {instances} | {reports:.0} | {kilobytes:.0} | {:.0} |",
+        rates[2] / instances as f64
+    );
     Ok(())
 }
 
@@ -84,12 +93,13 @@ fn advance(stage: &mut Stage<'_>, simulated_s: u64) -> Result<(), BoxError> {
     errors.into_iter().next().map_or(Ok(()), |(_, error)| Err(error.into()))
 }
 
-/// Returns the number and the bytes of the reports, each of which every instance reads.
-fn totals(cluster: &MemoryCluster) -> Result<[u64; 2], BoxError> {
-    let reports = cluster.read::<String, String>("app-millstream-progress", StringSerde, StringSerde)?;
+/// Returns the number and the bytes of the reports, each of which every instance reads, and the fetches of all instances.
+fn totals(cluster: &MemoryCluster) -> Result<[u64; 3], BoxError> {
+    let fetches = millstream::internal::memory::fetches(cluster, REPORTS);
+    let reports = cluster.read::<String, String>(REPORTS, StringSerde, StringSerde)?;
     let bytes = reports
         .iter()
         .map(|(key, value)| key.len() + value.len())
         .sum::<usize>();
-    Ok([reports.len() as u64, bytes as u64])
+    Ok([reports.len() as u64, bytes as u64, fetches])
 }
