@@ -129,6 +129,23 @@ impl StreamsHandle {
         services.iter().try_for_each(|service| service.check(config))
     }
 
+    /// Returns what the other instances should know about this one, if it has stopped and has an address.
+    #[cfg(feature = "http")]
+    pub(crate) fn notice(&self) -> Option<crate::hosting::departures::Notice> {
+        let running = self.0.get().filter(|running| running.state.state().is_final())?;
+        let (address, report) = (running.queries.address.clone()?, self.metrics().ok()?.report());
+        Some(crate::hosting::departures::Notice {
+            address,
+            error: running.state.error().map(|error| error.to_string()),
+            dead_letters: report.counters.dead_letters,
+            dropped: report
+                .dropped
+                .iter()
+                .map(|(reason, count)| (reason.name().to_owned(), count))
+                .collect(),
+        })
+    }
+
     /// Returns the current state, which is `Created` before start-up.
     pub fn state(&self) -> State {
         self.0.get().map_or(State::Created, |running| running.state.state())

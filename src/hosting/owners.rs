@@ -15,6 +15,8 @@ pub(crate) type Address = (String, u16);
 pub(crate) struct PartitionOwners {
     endpoints: RwLock<Vec<QueryEndpoint>>,
     assignment: RwLock<Assignment>,
+    #[cfg(feature = "http")]
+    pub(crate) departures: super::departures::Departures,
 }
 
 impl PartitionOwners {
@@ -40,7 +42,11 @@ impl PartitionOwners {
     }
 
     pub(crate) fn set_endpoints(&self, endpoints: Vec<QueryEndpoint>) {
-        *self.endpoints.write().unwrap_or_else(PoisonError::into_inner) = endpoints;
+        let mut known = self.endpoints.write().unwrap_or_else(PoisonError::into_inner);
+        #[cfg(feature = "http")]
+        self.departures
+            .group_changed(&known, &endpoints, std::time::Instant::now());
+        *known = endpoints;
     }
 
     /// Returns all known endpoints.

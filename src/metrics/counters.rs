@@ -22,6 +22,8 @@ pub(crate) struct Metrics {
     pub(crate) aborts: AtomicU64,
     pub(crate) forced_commits: AtomicU64,
     pub(crate) records_out_of_order: AtomicU64,
+    /// The uptime at which the last record was written too late for its order, in seconds.
+    pub(crate) late_at_s: AtomicU64,
     disorder: Mutex<DisorderLog>,
     timers_fired: AtomicU64,
     rows_expired: AtomicU64,
@@ -103,8 +105,12 @@ impl Metrics {
         self.disorder.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Adds the records that a task has found behind their partition.
-    pub(crate) fn add_disorder(&self, graph: &TaskGraph, now: Duration) {
+    /// Adds the records that a task has found behind their partition, and the `late` ones that were behind other partitions.
+    pub(crate) fn add_disorder(&self, late: u64, graph: &TaskGraph, now: Duration) {
+        if late > 0 {
+            add(&self.records_out_of_order, late);
+            self.late_at_s.store(now.as_secs(), Relaxed);
+        }
         if graph.has_disorder() {
             add(&self.records_out_of_order, self.disorder().collect(graph, now));
         }

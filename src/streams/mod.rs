@@ -4,6 +4,8 @@ mod connectors;
 mod finish;
 mod history;
 mod launch;
+#[cfg(feature = "http")]
+mod notice;
 mod run;
 
 use std::{path::PathBuf, sync::Arc, time::Duration};
@@ -253,8 +255,19 @@ impl KafkaStreams {
                     return self.close(options).await;
                 }
             }
-            self.state.error().map_or(Ok(()), Err)
+            self.outcome().await
         })
+    }
+
+    /// Returns the error of an instance that has stopped.
+    #[cfg_attr(
+        not(feature = "http"),
+        expect(clippy::unused_async, reason = "only the web UI needs the notice")
+    )]
+    async fn outcome(&self) -> Result<()> {
+        #[cfg(feature = "http")]
+        notice::send(&self.handle).await;
+        self.state.error().map_or(Ok(()), Err)
     }
 
     /// Finishes the current records, commits, releases the tasks, leaves the group and makes the state durable, so that
@@ -290,7 +303,7 @@ impl KafkaStreams {
                     .is_ok()
             };
             if in_time {
-                return self.state.error().map_or(Ok(()), Err);
+                return self.outcome().await;
             }
             self.instance.controls().kill();
             let forced_stop_timeout = match options.timeout.is_zero() {

@@ -1,7 +1,7 @@
 //! The web UI: static files, and the JSON that they display.
 //!
 //! - `status`: the state of this instance.
-//! - `overview`: the status of every instance, and the lag according to the brokers.
+//! - `overview`: the status of every instance, those that have left, and the lag according to the brokers.
 //! - `topology`: operators and stores.
 //!
 //! The scripts in `assets` add up the instances. A total counts as complete only if it covers every input partition
@@ -17,7 +17,7 @@ use axum::{
     extract::State,
     http::header,
     response::{IntoResponse, Response},
-    routing::get,
+    routing::{get, put},
 };
 
 use super::service::Shared;
@@ -55,6 +55,7 @@ pub(super) fn routes() -> Router<Shared> {
     let overview = move |State(shared): State<Shared>| overview::get(shared, clients);
     let data = Router::new()
         .route("/status", get(status::get))
+        .route("/instance/departure", put(overview::departed))
         .route("/page/overview", get(overview))
         .route("/page/topology", get(topology::get));
     ASSETS.iter().fold(data, |router, &(path, text)| {

@@ -3,13 +3,15 @@
 //! The server collects this data, because a browser can often reach only one instance. The brokers' offsets reveal
 //! partitions that no instance reports, and give the lag of partitions whose owner is blocked or unreachable.
 use std::{
-    collections::BTreeSet,
     error::Error,
     sync::Arc,
     time::{Duration, Instant},
 };
 
-use axum::response::{IntoResponse, Response};
+use axum::{
+    extract::State,
+    response::{IntoResponse, Response},
+};
 use futures::future::{join, join_all};
 use http_body_util::{BodyExt, Empty, Limited};
 use hyper::{Request, StatusCode, body::Bytes, header};
@@ -27,6 +29,7 @@ use super::status;
 use crate::{
     client::Progress,
     dsl::internal::IntoOrdered,
+    hosting::owners::Address,
     http::{
         json,
         reply::{ErrorResponse, json_text},
@@ -42,6 +45,8 @@ use crate::{
 const TIMEOUT: Duration = Duration::from_secs(2);
 /// How long offsets are cached. This limits the requests to the brokers, however many browsers are open.
 const OFFSETS_MAX_AGE: Duration = Duration::from_secs(3);
+/// An instance leaves the group shortly before it sends its notice.
+const NOTICE_DELAY: Duration = Duration::from_secs(3);
 const MAX_STATUS_BYTES: usize = 16 << 20;
 
 type Outcome = Result<Value, Box<dyn Error + Send + Sync>>;
@@ -55,25 +60,72 @@ pub(super) struct OverviewClients {
 pub(super) async fn get(shared: Shared, clients: Arc<OverviewClients>) -> Result<Response, ErrorResponse> {
     let running = shared.handle.running()?;
     let queries = &*running.queries;
-    let own = queries.address.as_ref().map(|(host, port)| authority(host, *port));
-    let endpoints = queries.owners.all();
-    let mut others: BTreeSet<String> = endpoints.iter().map(|e| authority(&e.host, e.port)).into_set();
-    others.retain(|address| Some(address) != own.as_ref());
-    let requests: Vec<_> = others
-        .into_iter()
-        .map(|address| clients.instance(address, queries))
-        .collect();
-    let (others, brokers) = join(
-        join_all(requests),
+    let members = queries.owners.all().into_iter().map(|e| (e.host, e.port)).into_set();
+    let departures = queries.owners.departures.recent(Instant::now());
+    // An instance that has failed may still respond.
+    let unexplained = departures.iter().filter(|(_, (_, notice))| notice.is_none());
+    let mut asked = members.iter().chain(unexplained.map(|(address, _)| address)).into_set();
+    asked.retain(|address| Some(*address) != queries.address.as_ref());
+    let requests = asked
+        .iter()
+        .map(|address| with_timeout(clients.status(address, queries)));
+    let (statuses, brokers) = join(
+        join_all(Vec::from_iter(requests)),
         with_timeout(clients.input(running.progress.clone())),
     )
     .await;
+    let mut others = Vec::new();
+    for (address, status) in asked.into_iter().zip(statuses) {
+        let name = authority(&address.0, address.1);
+        match status {
+            Ok(mut status) => match serde_json::from_value(status["notice"].take()) {
+                Ok(notice) => queries
+                    .owners
+                    .departures
+                    .add(notice, &queries.owners.all(), Instant::now()),
+                Err(_) => others.push((address, json!({ "address": name, "status": status }))),
+            },
+            Err(error) => others.push((address, json!({ "address": name, "error": error }))),
+        }
+    }
+    let mut departures = queries.owners.departures.recent(Instant::now());
+    others.retain(|(address, other)| {
+        let is_up = other["status"].is_object();
+        if is_up && departures.remove(*address).is_some() && members.contains(*address) {
+            queries.owners.departures.remove(address);
+        }
+        is_up || !departures.contains_key(*address)
+    });
+    departures.retain(|address, (at, notice)| {
+        Some(address) != queries.address.as_ref() && (notice.is_some() || at.elapsed() > NOTICE_DELAY)
+    });
+    let departed = departures.iter().map(|((host, port), (at, notice))| {
+        json!({ "address": authority(host, *port), "seconds": at.elapsed().as_secs(), "notice": notice })
+    });
     let overview = json!({
         "local": status::status_json(&shared.handle)?,
-        "others": others,
+        "others": others.into_iter().map(|(_, other)| other).collect::<Value>(),
+        "departed": departed.collect::<Value>(),
         "brokers": brokers.unwrap_or_else(|error| json!({ "error": error })),
     });
     Ok(json_text(json::text(&overview)?).into_response())
+}
+
+/// Takes the notice of an instance that has stopped.
+pub(super) async fn departed(State(shared): State<Shared>, body: Bytes) -> Result<StatusCode, ErrorResponse> {
+    let invalid = |_| {
+        ErrorResponse(
+            StatusCode::BAD_REQUEST,
+            "only instances of the application use this path".into(),
+        )
+    };
+    let owners = &shared.handle.running()?.queries.owners;
+    (owners.departures).add(
+        serde_json::from_slice(&body).map_err(invalid)?,
+        &owners.all(),
+        Instant::now(),
+    );
+    Ok(StatusCode::NO_CONTENT)
 }
 
 /// Applies the timeout, and reduces an error to its root cause.
@@ -97,15 +149,8 @@ impl OverviewClients {
         }
     }
 
-    async fn instance(&self, address: String, queries: &Queries) -> Value {
-        let status = with_timeout(self.status(&address, queries)).await;
-        match status {
-            Ok(status) => json!({ "address": address, "status": status }),
-            Err(error) => json!({ "address": address, "error": error }),
-        }
-    }
-
-    async fn status(&self, address: &str, queries: &Queries) -> Outcome {
+    async fn status(&self, (host, port): &Address, queries: &Queries) -> Outcome {
+        let address = &*authority(host, *port);
         let mut request = Request::get(format!("http://{address}/status"));
         if let Some(token) = &queries.token {
             request = request.header(header::AUTHORIZATION, bearer(token));

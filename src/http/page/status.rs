@@ -1,6 +1,8 @@
 //! `/status`: the state of this instance. `assets/page/api.js` describes the fields.
 //!
 //! Other instances read it during a rolling upgrade, so fields may be added but not removed.
+use std::{sync::atomic::Ordering::Relaxed, time::Duration};
+
 use axum::{extract::State, response::IntoResponse};
 use serde_json::{Value, json};
 
@@ -15,6 +17,9 @@ use crate::{
     queries::rpc::authority,
     task::order::version::{Instruction, Step},
 };
+
+const LATE: &str = "they were written after newer records had been processed; the log has the partition and the `max_delay` \
+    or `sort_within` that it needs";
 
 pub(super) async fn get(State(shared): State<Shared>) -> Result<impl IntoResponse, ErrorResponse> {
     Ok(json_text(json::text(&status_json(&shared.handle)?)?))
@@ -36,7 +41,13 @@ pub(super) fn status_json(handle: &StreamsHandle) -> Result<Value, ErrorResponse
     let dropped = report.dropped.iter().map(|(reason, count)| (reason.name(), count));
     let waits = explain(running.metrics.waits(), &running.config, &queries.topology).into_iter();
     let waits = waits.map(|wait| json!({ "for": wait.waits_for, "text": wait.text }));
-    let disorder: Value = (running.metrics.disorder().sources())
+    let mut disorder = Vec::from_iter(running.metrics.disorder().sources());
+    let late =
+        (report.counters.records_out_of_order).saturating_sub(disorder.iter().map(|(records, ..)| records).sum());
+    let late_at = Duration::from_secs(running.metrics.late_at_s.load(Relaxed));
+    disorder.extend((late > 0).then(|| (late, late_at, LATE.to_owned())));
+    let stall = handle.stall();
+    let disorder: Value = (disorder.into_iter())
         .map(|(records, at, text)| json!({ "records": records, "seconds": uptime.saturating_sub(at).as_secs(), "text": text }))
         .collect();
     Ok(json!({
@@ -47,7 +58,9 @@ pub(super) fn status_json(handle: &StreamsHandle) -> Result<Value, ErrorResponse
         "version": running.role.as_ref().and_then(|role| version(&role.instruction())),
         "paused": handle.is_paused(),
         "wrong": handle.liveness_failure(),
-        "stall": handle.stall().map(|stall| stall.to_string()),
+        "stall": stall.as_ref().map(ToString::to_string),
+        "upstream": stall.is_some_and(|stall| stall.is_caused_upstream()),
+        "notice": handle.notice(),
         "waits": waits.collect::<Value>(),
         "disorder": disorder,
         "blocked": blocked.collect::<Value>(),

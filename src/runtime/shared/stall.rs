@@ -101,6 +101,12 @@ impl Stall {
         Some(stall)
     }
 
+    /// Returns whether the cause is in another task, which may be on another instance.
+    #[cfg(feature = "http")]
+    pub(crate) fn is_caused_upstream(&self) -> bool {
+        self.waits_for == WRITER && self.connector.is_none()
+    }
+
     pub(crate) fn blocks_commits(&self) -> bool {
         ![PARTITION, WRITER, DISK, RUNTIME, CONNECTOR].contains(&self.waits_for)
     }

@@ -169,8 +169,9 @@ impl TaskExecutor {
                 self.cx
                     .metrics
                     .add_fired_and_expired(task.graph().deadlines().take_deadline_counts());
-                self.cx.metrics.add_disorder(task.graph(), now.elapsed);
-                add(&self.cx.metrics.records_out_of_order, task.take_late_records());
+                self.cx
+                    .metrics
+                    .add_disorder(task.take_late_records(), task.graph(), now.elapsed);
                 if round.is_over {
                     self.interrupted_task = Some(id);
                     work.made_progress = true;

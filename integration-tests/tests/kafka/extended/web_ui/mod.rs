@@ -3,6 +3,7 @@ mod access;
 mod browser;
 mod disorder;
 mod restoration;
+mod verdicts;
 
 use std::{
     net::SocketAddr,
@@ -60,12 +61,21 @@ struct Instance {
 }
 
 fn start(runtime: &Runtime, server: &KafkaServer) -> Instance {
+    start_with(runtime, server, ProcessingGuarantee::AtLeastOnce, topology)
+}
+
+fn start_with(
+    runtime: &Runtime,
+    server: &KafkaServer,
+    guarantee: ProcessingGuarantee,
+    topology: impl FnOnce(Arc<RwLock<()>>) -> Topology,
+) -> Instance {
     let address = SocketAddr::from(([127, 0, 0, 1], free_ports(1).unwrap()[0]));
     let (state, gate, http) = (tempfile::tempdir().unwrap(), Arc::default(), Runtime::new().unwrap());
     let builder = server
         .access()
         .application("card-fraud")
-        .processing_guarantee(ProcessingGuarantee::AtLeastOnce)
+        .processing_guarantee(guarantee)
         .application_server("127.0.0.1", address.port())
         .http_token(TOKEN)
         .commit_interval(seconds(1))

@@ -4,7 +4,15 @@
  * @typedef {object} Overview
  * @property {Status} local
  * @property {{address: string, status?: Status, error?: string}[]} others
+ * @property {Departed[]} departed
  * @property {{inputs?: (Input & {task: string})[], error?: string}} brokers Lag from the committed offsets.
+ *
+ * @typedef {object} Departed An instance that has left in the last five minutes.
+ * @property {string} address
+ * @property {number} seconds
+ * @property {(Losses & {error: string?})?} notice Null if it has not said why.
+ *
+ * @typedef {{dead_letters: number, dropped: Record<string, number>}} Losses
  *
  * @typedef {object} Status One instance. Counters run from its start.
  * @property {string} application
@@ -15,9 +23,10 @@
  * @property {boolean} paused
  * @property {string?} wrong Why the liveness probe fails.
  * @property {string?} stall
+ * @property {boolean} [upstream] Whether the stall is a wait for another task. Earlier versions lack it.
  * @property {{for: string, text: string}[]} [waits] Why results are not in the output yet. Earlier versions lack it.
- * @property {{records: number, seconds: number, text: string}[]} [disorder] For each source, the records that were behind
- *   their partition, and how long ago the last one was. Earlier versions lack it.
+ * @property {{records: number, seconds: number, text: string}[]} [disorder] For each source, the records that were out of
+ *   order, and how long ago the last one was. Earlier versions lack it.
  * @property {{thread: number, seconds: number}[]} blocked Threads whose metrics are stale.
  * @property {{topic: string, partition: number, seconds: number, error: string}[]} unreadable
  * @property {number} at_ms

@@ -30,7 +30,7 @@ export const SEVERITY = {
 };
 
 /** @param {Overview} overview */
-export function combine({ local, others, brokers }) {
+export function combine({ local, others, departed, brokers }) {
   /** @type {Instance[]} */
   const instances = [{ address: local.address ?? "local instance", status: local, local: true }, ...others];
   instances.sort((a, b) => natural(a.address, b.address));
@@ -49,15 +49,19 @@ export function combine({ local, others, brokers }) {
   }
   const tasks = [...byId.values()].sort((a, b) => natural(a.id, b.id));
   const verified = brokers.inputs !== undefined;
+  const complete = verified && reporting.length === instances.length && tasks.every((task) => task.owner);
   return {
     local,
     instances,
     reporting,
+    departed,
+    losses: [...reporting.map(({ status }) => status), ...departed.flatMap(({ notice }) => notice ?? [])],
     tasks,
     brokers,
     connectors: connectors(reporting),
     /** Whether sums over the reporting instances cover the whole application. */
-    complete: verified && reporting.length === instances.length && tasks.every((task) => task.owner),
+    complete,
+    hasAllLosses: complete && departed.every(({ notice }) => notice),
     ...backlog(tasks, verified),
   };
 }

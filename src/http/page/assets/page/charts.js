@@ -49,16 +49,13 @@ function metrics(app, points) {
   const losses = (title, counter, total) => ({
     title,
     unit: "since instance start",
-    now: { value: total, complete: app.complete },
+    now: { value: total, complete: app.hasAllLosses },
     series: series((intervals) => increase(intervals, counter)),
     warn: increase(lastMinute(points), counter) > 0,
   });
   const latest = points[points.length - 1].intervals;
-  const dropped = sum(
-    app.reporting,
-    ({ status }) => sum(Object.values(status.dropped), Number) - status.dropped.superseded,
-  );
-  const deadLetters = sum(app.reporting, ({ status }) => status.dead_letters);
+  const dropped = sum(app.losses, ({ dropped }) => sum(Object.values(dropped), Number) - dropped.superseded);
+  const deadLetters = sum(app.losses, (losses) => losses.dead_letters);
   const behind = app.delay.value > BEHIND_SECONDS;
   return [
     { title: "Consumer lag", unit: "records waiting", now: app.lag, series: points.map((p) => p.lag), warn: behind },

@@ -1,5 +1,5 @@
 // Decides whether the application is healthy, and lists the reasons if it is not.
-/** @import { Store } from "./api.js" */
+/** @import { Departed, Store } from "./api.js" */
 /** @import { Application, Instance, Task } from "./application.js" */
 /** @import { Point } from "./history.js" */
 import { backlog } from "./application.js";
@@ -20,6 +20,7 @@ export function condition({ status, error }) {
   if (!status) return finding("fail", "unreachable", error);
   const [[blocked], [unreadable]] = [status.blocked, status.unreadable];
   if (/ERROR|NOT_RUNNING/.test(status.state)) return finding("fail", "stopped", status.wrong ?? "");
+  if (status.upstream && !blocked && !status.wrong) return finding("warn", "waiting", status.stall ?? "");
   if (status.stall || status.wrong) return finding("fail", "stalled", status.stall ?? status.wrong ?? "");
   if (unreadable) {
     const { topic, partition, seconds, error } = unreadable;
@@ -38,6 +39,12 @@ export function condition({ status, error }) {
   return status.state === "RUNNING" ? finding("run", "running") : finding("busy", "rebalancing");
 }
 
+/** @type {(departed: Departed) => Finding} */
+export function ending({ notice }) {
+  if (!notice) return finding("warn", "gone", "it left without closing; it may have been killed or cut off");
+  return notice.error === null ? finding("run", "closed") : finding("fail", "stopped", notice.error);
+}
+
 /** @param {Store[]} stores */
 function remaining(stores) {
   const [left, known] = [sum(stores, (store) => store.left), stores.every((store) => store.left !== null)];
@@ -49,15 +56,30 @@ function* ofInstances(app) {
   for (const [state, instances] of Map.groupBy(app.instances, (instance) => condition(instance).title)) {
     const [first] = instances;
     const { severity, cause } = condition(first);
-    if (severity === "run") continue;
+    if (severity === "run" || state === "waiting") continue;
     yield instances.length === 1
       ? finding(severity, `${first.address} is ${state}`, cause)
       : finding(severity, `${instances.length} instances are ${state}`, cause && `on ${first.address}, ${cause}`);
   }
+  for (const departed of app.departed) {
+    const { severity, title, cause } = ending(departed);
+    if (severity !== "run") yield finding(severity, `${departed.address} is ${title}`, cause);
+  }
+  yield* ofWaiting(app);
   if (app.reporting.some(({ status }) => status.topology !== app.local.topology)) {
     yield finding("warn", "Instances run different topologies", "the graph shows that of this instance");
   }
   if (app.brokers.error) yield finding("warn", "Offsets are unavailable from the brokers", app.brokers.error);
+}
+
+/** @type {(app: Application) => Generator<Finding>} One stalled task holds all ordered output. Its instance comes first. */
+function* ofWaiting(app) {
+  const waiting = app.instances.filter((instance) => condition(instance).title === "waiting");
+  if (!waiting.length) return;
+  const holder = app.instances.find((instance) => /stalled|blocked|paused|restoring/.test(condition(instance).title));
+  const who = waiting.length === 1 ? `${waiting[0].address} is` : `${waiting.length} instances are`;
+  const severity = holder && condition(holder).severity !== "fail" ? "warn" : "fail";
+  yield finding(severity, `${who} waiting for ${holder?.address ?? "a stalled task"}`, condition(waiting[0]).cause);
 }
 
 /** @type {(app: Application) => Generator<Finding>} */

@@ -1,15 +1,16 @@
 // Instances, restoration, sources and sinks, stores, tasks and dropped records.
+/** @import { Departed } from "./api.js" */
 /** @import { Application, Instance, Task } from "./application.js" */
 import { SEVERITY, backlog } from "./application.js";
 import { badge, byId, fill, html, note, table } from "./dom.js";
 import { UNKNOWN, bounded, bytes, count, duration, sum } from "./format.js";
-import { condition } from "./health.js";
+import { condition, ending } from "./health.js";
 import { intervalsOf, throughput } from "./history.js";
 import { storeName } from "./names.js";
 
 /** @param {Application} app */
 export function showTables(app) {
-  const instances = app.instances.map((instance) => instanceRow(app, instance));
+  const instances = [...app.instances.map((instance) => instanceRow(app, instance)), ...app.departed.map(departedRow)];
   fill("instances", table(["Address", "State", "Tasks", "Standbys", "Records/s", "Lag", "Last commit"], instances));
   optional("restoration", ["Store", "Progress", "Tasks", "Records left", "Time left"], restoration(app));
   optional("drops", ["Reason", "Records"], drops(app));
@@ -51,6 +52,13 @@ function instanceRow(app, instance) {
     bounded(count(lag.value), lag.complete),
     committed === null ? "none" : `${duration(Math.round((status.at_ms - committed) / 1000))} ago`,
   ];
+}
+
+/** @type {(departed: Departed) => (Node | string)[]} */
+function departedRow(departed) {
+  const { severity, title } = ending(departed);
+  const name = html("div", {}, departed.address, note(`${duration(departed.seconds)} ago`));
+  return [name, badge(severity, title.toUpperCase()), ...Array(5).fill(UNKNOWN)];
 }
 
 /** @param {string} store */
@@ -107,10 +115,10 @@ function stores(app) {
 
 /** @param {Application} app */
 function drops(app) {
-  const counts = app.reporting.flatMap(({ status }) => Object.entries(status.dropped)).filter(([, n]) => n);
+  const counts = app.losses.flatMap(({ dropped }) => Object.entries(dropped)).filter(([, n]) => n);
   return [...Map.groupBy(counts, ([reason]) => reason)].map(([reason, parts]) => [
     reason === "superseded" ? "superseded (normal; not in the total above)" : reason,
-    bounded(count(sum(parts, ([, n]) => n)), app.complete),
+    bounded(count(sum(parts, ([, n]) => n)), app.hasAllLosses),
   ]);
 }
 

@@ -1,0 +1,111 @@
+//! Remembers the instances that have left the group, so that the web UI can tell a planned close from a failure.
+use std::{
+    collections::BTreeMap,
+    sync::{Mutex, MutexGuard, PoisonError},
+    time::{Duration, Instant},
+};
+
+use serde::{Deserialize, Serialize};
+
+use super::owners::Address;
+use crate::{cluster::QueryEndpoint, dsl::internal::IntoOrdered};
+
+/// As long as the history of the web UI.
+const RETENTION: Duration = Duration::from_secs(300);
+
+/// What an instance tells the others when it has stopped.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Notice {
+    pub(crate) address: Address,
+    /// `None` after a planned close.
+    pub(crate) error: Option<String>,
+    pub(crate) dead_letters: u64,
+    pub(crate) dropped: BTreeMap<String, u64>,
+}
+
+type ByAddress = BTreeMap<Address, (Instant, Option<Notice>)>;
+
+#[derive(Debug, Default)]
+pub(crate) struct Departures(Mutex<ByAddress>);
+
+impl Departures {
+    fn lock(&self, now: Instant) -> MutexGuard<'_, ByAddress> {
+        let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        all.retain(|_, (at, _)| now < *at + RETENTION);
+        all
+    }
+
+    pub(super) fn group_changed(&self, before: &[QueryEndpoint], after: &[QueryEndpoint], now: Instant) {
+        let [before, after] = [before, after].map(|all| all.iter().map(|e| (e.host.clone(), e.port)).into_set());
+        let mut all = self.lock(now);
+        all.retain(|address, _| before.contains(address) || !after.contains(address));
+        for address in before.difference(&after) {
+            all.entry(address.clone()).or_insert((now, None));
+        }
+    }
+
+    /// Ignores an address that the group has not listed, which bounds the memory.
+    pub(crate) fn add(&self, notice: Notice, members: &[QueryEndpoint], now: Instant) {
+        let (mut all, (host, port)) = (self.lock(now), &notice.address);
+        if all.contains_key(&notice.address) || members.iter().any(|e| (&e.host, &e.port) == (host, port)) {
+            all.insert(notice.address.clone(), (now, Some(notice)));
+        }
+    }
+
+    /// Forgets an instance that has restarted without leaving the group.
+    pub(crate) fn remove(&self, address: &Address) {
+        self.lock(Instant::now()).remove(address);
+    }
+
+    /// Returns when each instance left, and its notice.
+    pub(crate) fn recent(&self, now: Instant) -> ByAddress {
+        self.lock(now).clone()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn group(ports: &[u16]) -> Vec<QueryEndpoint> {
+        let endpoint = |port: &u16| QueryEndpoint {
+            port: *port,
+            ..QueryEndpoint::default()
+        };
+        ports.iter().map(endpoint).collect()
+    }
+
+    #[test]
+    fn an_instance_is_remembered_until_it_returns_or_its_time_is_over() {
+        let (departures, now) = (Departures::default(), Instant::now());
+        let notify = |port, members: &[u16]| {
+            let (address, dropped) = ((String::new(), port), BTreeMap::new());
+            departures.add(
+                Notice {
+                    address,
+                    error: None,
+                    dead_letters: 0,
+                    dropped,
+                },
+                &group(members),
+                now,
+            );
+        };
+        let recent = |at| {
+            Vec::from_iter(
+                departures
+                    .recent(at)
+                    .into_iter()
+                    .map(|((_, port), (_, notice))| (port, notice.is_some())),
+            )
+        };
+        notify(1, &[1, 2, 3]);
+        departures.group_changed(&group(&[1, 2, 3]), &group(&[]), now);
+        notify(2, &[]);
+        notify(4, &[]);
+        assert_eq!(recent(now), [(1, true), (2, true), (3, false)]);
+        departures.group_changed(&group(&[]), &group(&[1]), now);
+        assert_eq!(recent(now), [(2, true), (3, false)]);
+        assert_eq!(recent(now + RETENTION), []);
+    }
+}
