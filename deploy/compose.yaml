@@ -1,5 +1,5 @@
 # Kafka and two instances of an application that share its work, on one machine:
-#   openssl rand -hex 32 > deploy/http-token
+#   export MILLSTREAM_HTTP_TOKEN="$(openssl rand -hex 32)"
 #   docker compose --file deploy/compose.yaml up --build
 services:
   kafka:
@@ -26,8 +26,10 @@ services:
     build:
       context: ..
       dockerfile: deploy/Dockerfile
-    command: ["--bootstrap=kafka:9092", "--host=first", "--http-token-file=/run/secrets/http-token", "--generate"]
-    secrets: [http-token]
+    command: ["--bootstrap=kafka:9092", "--generate"]
+    environment: &settings
+      MILLSTREAM_APPLICATION_SERVER: first:8080
+      MILLSTREAM_HTTP_TOKEN: ${MILLSTREAM_HTTP_TOKEN:?set it to a random text}
     hostname: first
     ports: ["127.0.0.1:8080:8080"]
     read_only: true
@@ -38,14 +40,13 @@ services:
 
   second:
     <<: *instance
-    command: ["--bootstrap=kafka:9092", "--host=second", "--http-token-file=/run/secrets/http-token"]
+    command: ["--bootstrap=kafka:9092"]
+    environment:
+      <<: *settings
+      MILLSTREAM_APPLICATION_SERVER: second:8080
     hostname: second
     ports: ["127.0.0.1:8081:8080"]
     volumes: ["second:/state"]
-
-secrets:
-  http-token:
-    file: ./http-token
 
 volumes:
   first:

@@ -43,7 +43,7 @@ spec:
     metadata:
       labels: { app: card-decisions }
     spec:
-      # To finish the last commit.
+      # To hand over its tasks and finish the last commit.
       terminationGracePeriodSeconds: 60
       securityContext:
         runAsNonRoot: true
@@ -59,14 +59,15 @@ spec:
             - name: POD
               valueFrom: { fieldRef: { fieldPath: metadata.name } }
             - { name: RUST_LOG, value: info }
+            - { name: MILLSTREAM_BOOTSTRAP_SERVERS, value: "kafka:9092" }
+            - { name: MILLSTREAM_APPLICATION_SERVER, value: "$(POD).card-decisions:8080" }
+            - { name: MILLSTREAM_INSTANCE_NAME, value: "$(POD)" }
+            - { name: MILLSTREAM_STANDBY_REPLICAS, value: "1" }
+            - name: MILLSTREAM_HTTP_TOKEN
+              valueFrom: { secretKeyRef: { name: card-decisions, key: http-token } }
+          # Without this option, an example runs on the in-process cluster.
           args:
-            - --bootstrap=kafka:9092
-            - --exactly-once
-            - --host=$(POD).card-decisions
-            - --instance-name=$(POD)
-            - --standby-replicas=1
-            - --remain-in-group
-            - --http-token-file=/secrets/http-token
+            - --bootstrap=$(MILLSTREAM_BOOTSTRAP_SERVERS)
           ports:
             - { name: http, containerPort: 8080 }
           # Waits only for the HTTP port. Restoration has no time limit.
@@ -98,10 +99,6 @@ spec:
             capabilities: { drop: [ALL] }
           volumeMounts:
             - { name: state, mountPath: /state }
-            - { name: secrets, mountPath: /secrets, readOnly: true }
-      volumes:
-        - name: secrets
-          secret: { secretName: card-decisions }
   volumeClaimTemplates:
     - metadata:
         name: state

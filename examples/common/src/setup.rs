@@ -32,7 +32,7 @@ pub enum Groups {
     Auto,
 }
 
-/// Arguments of every example.
+/// Arguments of every example. The `MILLSTREAM_` environment variables set anything else.
 #[derive(Args, Clone, Debug)]
 pub struct CommonArguments {
     /// Run on Kafka at HOST:PORT instead of the in-process cluster.
@@ -63,34 +63,16 @@ pub struct CommonArguments {
     /// Standby replicas per task.
     #[arg(long, value_name = "COUNT")]
     pub standby_replicas: Option<usize>,
-    /// Keep the tasks when stopping, because a supervisor restarts the instance.
-    #[arg(long)]
-    pub remain_in_group: bool,
-    /// With --http: a file with the token that requests must carry, such as a mounted secret.
-    #[cfg(feature = "http")]
-    #[arg(long, value_name = "FILE", requires = "http")]
-    pub http_token_file: Option<PathBuf>,
     /// Serve the web UI, metrics and interactive queries on this local port, and run until stopped.
     #[cfg(feature = "http")]
     #[arg(long, value_name = "PORT")]
     pub http: Option<u16>,
-    /// With --http: the host name to which other instances route queries. The port then accepts remote connections.
-    #[cfg(feature = "http")]
-    #[arg(long, value_name = "NAME", requires_all = ["http", "http_token_file"])]
-    pub host: Option<String>,
 }
 
 impl CommonArguments {
     /// Returns whether this run generates its own input. Such a run ends when it has processed that input.
     pub fn generates(&self) -> bool {
         self.generate || self.bootstrap.is_none()
-    }
-
-    fn close_options(&self) -> CloseOptions {
-        match self.remain_in_group {
-            true => CloseOptions::default().remain_in_group(),
-            false => CloseOptions::default(),
-        }
     }
 }
 
@@ -129,7 +111,9 @@ pub fn connect(arguments: &CommonArguments) -> Result<Arc<dyn Cluster>, BoxError
         Some(path) => StreamsConfig::from_file(path)?,
         None => StreamsConfig::new(""),
     };
-    Ok(Arc::new(settings.bootstrap_servers(servers).cluster()?))
+    Ok(Arc::new(
+        settings.read_env("MILLSTREAM_")?.bootstrap_servers(servers).cluster()?,
+    ))
 }
 
 /// Creates any missing topics without a retention limit, because an example's input can be older than the brokers' default.
@@ -229,7 +213,7 @@ pub async fn serve_with(
             _ => UncaughtAction::ShutdownClient,
         });
     Ok(builder
-        .run_on(cluster.clone(), topology, arguments.close_options())
+        .run_on(cluster.clone(), topology, CloseOptions::default())
         .await?)
 }
 
@@ -239,9 +223,10 @@ fn configure(
     state: &StateDir,
     extension: &dyn Extension,
 ) -> Result<KafkaStreamsBuilder, BoxError> {
-    let builder = KafkaStreams::builder(application_id)
+    let config = StreamsConfig::new(application_id)
         .commit_interval(Duration::from_millis(100))
         .stream_threads(arguments.threads);
+    let builder = KafkaStreams::with_config(config.read_env("MILLSTREAM_")?);
     let mut builder = match arguments.group_protocol {
         Groups::Streams => builder.group_protocol(GroupProtocol::Streams),
         Groups::Classic => builder.group_protocol(GroupProtocol::Classic),
@@ -260,47 +245,38 @@ fn configure(
         builder = builder.standby_replicas(replicas);
     }
     #[cfg(feature = "http")]
-    if let Some(path) = &arguments.http_token_file {
-        let token = std::fs::read_to_string(path);
-        let token = token.map_err(|error| format!("cannot read the HTTP token from {}: {error}", path.display()))?;
-        if token.trim().is_empty() {
-            return Err(format!("the HTTP token in {} is empty", path.display()).into());
-        }
-        builder = builder.http_token(token.trim());
-    }
-    #[cfg(feature = "http")]
     if let Some(port) = arguments.http {
-        builder = with_http_server(port, arguments.host.as_deref(), builder, extension);
+        builder = with_http_server(port, builder, extension);
     }
     Ok(extension.settings(builder))
 }
 
 /// Adds the HTTP server, which responds from the start, even while state is being restored.
 #[cfg(feature = "http")]
-fn with_http_server(
-    port: u16,
-    host: Option<&str>,
-    builder: KafkaStreamsBuilder,
-    extension: &dyn Extension,
-) -> KafkaStreamsBuilder {
+fn with_http_server(port: u16, builder: KafkaStreamsBuilder, extension: &dyn Extension) -> KafkaStreamsBuilder {
     let service = extension.routes(millstream::http::HttpService::new(builder.handle()));
-    let host = host.unwrap_or("127.0.0.1");
-    let listen = if host == "127.0.0.1" { "127.0.0.1" } else { "0.0.0.0" };
+    let address = std::env::var("MILLSTREAM_APPLICATION_SERVER").ok();
+    let is_local = address.as_ref().is_none_or(|address| address.starts_with("127.0.0.1:"));
+    let listen = if is_local { "127.0.0.1" } else { "0.0.0.0" };
     tokio::spawn(async move {
         if let Err(error) = service.serve_at((listen, port)).await {
             tracing::error!(%error, "the HTTP service has stopped");
         }
     });
-    builder.application_server(host, port)
+    match address {
+        Some(_) => builder,
+        None => builder.application_server(listen, port),
+    }
 }
 
 /// Closes the application after the example has finished. With `--http`, it first serves queries until Ctrl-C.
 #[cfg_attr(feature = "http", expect(clippy::print_stdout, reason = "it says where to look"))]
+#[cfg_attr(not(feature = "http"), expect(unused_variables, reason = "they have no port"))]
 pub async fn finish(app: KafkaStreams, arguments: &CommonArguments) -> Result<(), BoxError> {
     #[cfg(feature = "http")]
     if let Some(port) = arguments.http {
         println!("look at http://127.0.0.1:{port}/ until you press ctrl-c");
-        return Ok(app.until_stopped_with(arguments.close_options()).await?);
+        return Ok(app.until_stopped().await?);
     }
-    Ok(app.close(arguments.close_options()).await?)
+    Ok(app.close(CloseOptions::default()).await?)
 }

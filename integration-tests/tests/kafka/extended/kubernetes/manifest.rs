@@ -24,7 +24,7 @@ pub(super) fn duration(text: &str, key: &str) -> Duration {
     Duration::from_secs(value(text, key).parse().unwrap())
 }
 
-/// Returns the options in the image's `ENTRYPOINT` and the container's `args`, each as `--name` or `--name=value`.
+/// Returns the options in the image's `ENTRYPOINT` and the container's `args`, each as `--name=value`.
 pub(super) fn arguments() -> Vec<String> {
     let entrypoint = DOCKERFILE.lines().find_map(|line| line.strip_prefix("ENTRYPOINT "));
     let mut all: Vec<String> = serde_json::from_str(entrypoint.unwrap()).unwrap();
@@ -35,4 +35,19 @@ pub(super) fn arguments() -> Vec<String> {
             .filter_map(|line| Some(line.trim().strip_prefix("- ")?.to_owned())),
     );
     all
+}
+
+/// Returns the container's variables that have a literal value.
+pub(super) fn environment() -> Vec<(String, String)> {
+    let variable = |line: &str| {
+        (
+            value(line, "name").to_owned(),
+            value(line, "value").trim_matches('"').to_owned(),
+        )
+    };
+    block("env")
+        .lines()
+        .filter(|line| line.contains(" value: "))
+        .map(variable)
+        .collect()
 }

@@ -138,7 +138,7 @@ impl StatefulSet {
                 .iter()
                 .any(|pod| pod.log().contains("nothing has been committed"))
         );
-        assert!(self.serves("counts", ""), "queries need no broker");
+        assert!(self.serves("counts", "?copies=true"), "queries need no broker");
         self.server.start_broker(0).unwrap();
         self.until("queries are fresh", |set, _| {
             set.serves("counts", "?max_staleness_ms=5000")

@@ -87,7 +87,6 @@ impl Pod {
         let name = format!("pod-{ordinal}");
         let dir = root.join(&name);
         fs::create_dir_all(&dir).unwrap();
-        fs::write(dir.join("token"), format!("{TOKEN}\n")).unwrap();
         Self {
             name,
             bootstrap,
@@ -115,18 +114,15 @@ impl Pod {
         self.child.is_some()
     }
 
-    /// Adapts a container argument to this machine: replaces Kubernetes addresses and paths with local ones.
-    fn localize(&self, argument: &str) -> String {
-        let name = argument.split('=').next().unwrap();
-        let value = match name {
-            "--bootstrap" => self.bootstrap.clone(),
-            "--host" => "127.0.0.1".to_owned(),
+    /// Adapts the value of an option or a variable to this machine: replaces Kubernetes addresses and paths with local ones.
+    fn localize(&self, name: &str, value: &str) -> String {
+        match name {
+            "--bootstrap" | "MILLSTREAM_BOOTSTRAP_SERVERS" => self.bootstrap.clone(),
+            "MILLSTREAM_APPLICATION_SERVER" => format!("127.0.0.1:{}", self.port),
             "--http" => self.port.to_string(),
             "--state-dir" => self.volume().display().to_string(),
-            "--http-token-file" => self.dir.join("token").display().to_string(),
-            _ => return argument.replace("$(POD)", &self.name),
-        };
-        format!("{name}={value}")
+            _ => value.replace("$(POD)", &self.name),
+        }
     }
 
     pub(super) fn start(&mut self, revision: u32) {
@@ -137,10 +133,18 @@ impl Pod {
             .unwrap();
         let child = Command::new(env!("CARGO_BIN_EXE_apps"))
             .arg("supervised")
-            .args(manifest::arguments().iter().map(|argument| self.localize(argument)))
+            .args(manifest::arguments().iter().map(|argument| {
+                let (name, value) = argument.split_once('=').unwrap();
+                format!("{name}={}", self.localize(name, value))
+            }))
+            .envs(
+                manifest::environment()
+                    .iter()
+                    .map(|(name, value)| (name, self.localize(name, value))),
+            )
             .args(self.extra_arguments.drain(..))
             .arg(format!("--revision={revision}"))
-            .envs([("RUST_LOG", "info"), ("NO_COLOR", "1")])
+            .envs([("MILLSTREAM_HTTP_TOKEN", TOKEN), ("NO_COLOR", "1")])
             .stderr(log.try_clone().unwrap())
             .stdout(log)
             .spawn();
