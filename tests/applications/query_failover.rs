@@ -285,3 +285,40 @@ async fn store_with_duplicates_reports_why_it_cannot_be_queried() {
     let (status, body) = get(port, &path, "").await;
     assert!(status == 404 && body.contains("retains duplicates"), "{status} {body}");
 }
+
+#[tokio::test]
+async fn an_outage_turns_rows_into_copies_and_costs_no_state() {
+    let (cluster, builder, dir) = (cluster(), StreamsBuilder::exact(), tempfile::tempdir().unwrap());
+    let records = builder.stream::<String, i64>("in").group_by_key();
+    let counts = records
+        .count_with(Materialized::named("counts").in_memory())
+        .queryable();
+    let (network, app) = (
+        Arc::<FaultyNetwork>::default(),
+        KafkaStreams::builder("outage").state_dir(dir.path()),
+    );
+    let app = app
+        .start_on(cluster.through(network.clone()), builder.build().unwrap())
+        .await
+        .unwrap();
+    app.until_caught_up(TIMEOUT).await.unwrap();
+    let (counts, key) = (app.local(&counts).unwrap(), "k".to_owned());
+    network.is_partitioned.store(true, SeqCst);
+    let start = Instant::now();
+    while start.elapsed() < seconds(9) {
+        let (has_expired, row) = (start.elapsed() > seconds(6), counts.get(&key).unwrap());
+        assert_eq!(row.value, Some(1));
+        assert!(
+            !has_expired || matches!(row.freshness, Freshness::Copy(Some(age)) if age >= seconds(6)),
+            "{row:?}"
+        );
+        tokio::time::sleep(millis(100)).await;
+    }
+    network.is_partitioned.store(false, SeqCst);
+    until("the rows are current", || {
+        counts.get(&key).is_ok_and(|row| row.freshness == Freshness::Current)
+    })
+    .await;
+    assert_eq!(app.metrics().records_restored, 0);
+    close(app).await;
+}

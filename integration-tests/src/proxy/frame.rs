@@ -18,6 +18,10 @@ pub mod api {
     pub const OFFSET_FETCH: i16 = 9;
     /// FindCoordinator.
     pub const FIND_COORDINATOR: i16 = 10;
+    /// OffsetCommit.
+    pub const OFFSET_COMMIT: i16 = 8;
+    /// Heartbeat.
+    pub const HEARTBEAT: i16 = 12;
     /// InitProducerId.
     pub const INIT_PRODUCER_ID: i16 = 22;
     /// AddPartitionsToTxn.

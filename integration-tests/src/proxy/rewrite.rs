@@ -68,7 +68,7 @@ pub(super) fn rewrite(api_key: i16, version: i16, response: &[u8], code: i16) ->
             let partitions = r.topics.iter_mut().flat_map(|t| &mut t.partitions);
             partitions.for_each(|p| p.error_code = code);
         }),
-        api::STREAMS_GROUP_HEARTBEAT => overwrite_error_code(response, 9, code),
+        api::HEARTBEAT | api::STREAMS_GROUP_HEARTBEAT => overwrite_error_code(response, 9, code),
         // Byte 9 is the number of groups plus one. Only a response for exactly one group is supported.
         api::STREAMS_GROUP_DESCRIBE if response.get(9) == Some(&2) => overwrite_error_code(response, 10, code),
         _ => Err(RewriteError::UnknownApi),

@@ -328,3 +328,62 @@ fn empty_group_has_an_empty_plan() {
     let world = World::new([subtopology(0, 2, LONG_LOG)]);
     assert_eq!(world.plan(), crate::assignor::Plan::default());
 }
+
+#[test]
+fn the_replicas_of_a_process_that_has_left_are_replaced_only_after_a_restart_would_have_ended() {
+    let mut world = World::new([subtopology(0, 6, LONG_LOG)]).with_standbys(1);
+    (1..=3).for_each(|process| world.start(process, 1));
+    world.settle();
+    let (disks, at_ms) = (world.disks.clone(), NOW_MS + 60_000);
+    world.stop(3);
+    world.settings.replace_replicas_at_ms = at_ms;
+    while world.apply_plan(&world.plan()) {}
+    assert_eq!((world.owners().len(), &world.disks), (6, &disks));
+    assert!(
+        world
+            .plan()
+            .instructions
+            .values()
+            .any(|assignment| assignment.join_again_ms == Some(at_ms))
+    );
+    world.settings.replace_replicas_at_ms = NOW_MS;
+    world.rebalance();
+    assert_eq!(world.standbys().len(), 6);
+}
+
+#[test]
+fn a_large_group_fits_into_a_record_and_every_member_can_find_all_endpoints() {
+    let tasks = BTreeMap::from_iter(
+        [subtopology(0, 1_000, None), subtopology(1, 1_000, LONG_LOG)]
+            .into_iter()
+            .flatten(),
+    );
+    for java_members in [0, 1] {
+        let members = Vec::from_iter((0..100_u8).map(|n| {
+            let tag = (n >= java_members).then(|| (Subscription::DESCRIBES_TAG.to_owned(), String::new()));
+            let (process_id, endpoint) = ([n; 16], Some((format!("shop-{n}.shop.example"), 8080)));
+            let subscription = Subscription {
+                process_id,
+                endpoint,
+                tags: tag.into_iter().collect(),
+                generation: -1,
+                ..Subscription::default()
+            };
+            member(&format!("{n:03}"), &subscription)
+        }));
+        let plan = plan(&members, &tasks, &World::new([]).settings, NOW_MS);
+        let encoded = Vec::from_iter(
+            plan.instructions
+                .values()
+                .map(|assignment| assignment.encode().unwrap()),
+        );
+        assert!(encoded.iter().map(Vec::len).sum::<usize>() < 256 << 10);
+        let decoded = Vec::from_iter(encoded.iter().map(|bytes| Instructions::decode(bytes).unwrap()));
+        let all = crate::assignor::endpoints(&decoded);
+        assert_eq!(
+            (all.len(), all.iter().map(|endpoint| endpoint.active.len()).sum()),
+            (100, 4_000)
+        );
+        assert_eq!(decoded[0].endpoints == all, java_members == 1);
+    }
+}

@@ -24,6 +24,7 @@ mod quotas;
 mod release;
 mod replicas_and_reset;
 mod requests;
+mod routine_events;
 mod rules;
 mod schema_registry;
 mod service_upgrade;
