@@ -59,12 +59,14 @@ enum Benchmark {
     },
     /// The native consumer compared with librdkafka.
     Consume(ForwardedArguments),
+    /// What restarts and failures of instances and brokers cost an ordinary service, beside Kafka Streams.
+    Drill(ForwardedArguments),
     /// The CPU time and latency of `StreamsBuilder::exact()` compared with `like_kafka_streams()`.
     Exact(ForwardedArguments),
-    /// The time until reads and tasks resume after an instance is killed or frozen.
-    Failover(ForwardedArguments),
     /// The time from a request to its committed reply, with `commit_when_idle` and on Kafka Streams.
     Latency(ForwardedArguments),
+    /// Recommendation lists by query from two instances, one of which is killed.
+    Lists(ForwardedArguments),
     /// Interactive queries and their effect on processing.
     Queries {
         /// Passed on to the benchmark; `-- --help` lists its options.
@@ -73,7 +75,7 @@ enum Benchmark {
     },
     /// A replay of rolling features compared with DuckDB's window functions, from Parquet to Parquet.
     Replay(ForwardedArguments),
-    /// The traffic of `exact()` and `like_kafka_streams()` with many partitions, and their pauses while instances start and stop.
+    /// The traffic of `exact()` and `like_kafka_streams()` with many partitions.
     Scale(ForwardedArguments),
     /// The best and median time of each kind of operator.
     Operators(operators::Options),
@@ -92,15 +94,21 @@ pub(crate) fn run(options: &Options) -> Result {
         Some(Benchmark::Peer(forwarded)) => with_kafka_streams("compare", None, forwarded),
         Some(Benchmark::Connectors { filter, messages }) => crate::connectors::bench(filter.as_deref(), *messages),
         Some(Benchmark::Consume(forwarded)) => with_kafka_streams("compare", Some("consume"), forwarded),
+        Some(Benchmark::Drill(ForwardedArguments { arguments })) => {
+            prerequisites::ensure(WITH_KAFKA_STREAMS)?;
+            // It counts and waits, and the brokers take most of the CPU, so the build of the tests is fast enough.
+            let build = Build::of(workspace::test_build("build", &[]).args(["--bin=drill", "--examples"]))?;
+            run::run(build.binary("drill")?.args(arguments))
+        }
         Some(Benchmark::Exact(ForwardedArguments { arguments })) => {
             prerequisites::ensure(&[Need::Compiler, Need::Make, Need::Libclang, Need::Java, Need::Maven])?;
             // Both sides are the same program, so link-time optimisation would only slow down the build.
             run::run(cargo_on_workspace("build").args(["--bin", "exact"]))?;
             run::run(built_program("exact").args(arguments))
         }
-        Some(Benchmark::Failover(ForwardedArguments { arguments })) => {
+        Some(Benchmark::Lists(ForwardedArguments { arguments })) => {
             prerequisites::ensure(&[Need::Compiler, Need::Make, Need::Libclang, Need::Java, Need::Maven])?;
-            run::run(program_for_comparisons("failover")?.args(arguments))
+            run::run(program_for_comparisons("lists")?.args(arguments))
         }
         Some(Benchmark::Queries { arguments }) => {
             prerequisites::ensure(&[Need::Compiler, Need::Make, Need::Libclang])?;

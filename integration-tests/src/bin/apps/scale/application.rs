@@ -1,4 +1,4 @@
-//! Runs the instances of one application as processes, feeds them, and checks their output.
+//! Runs an application as a process, feeds it, and checks its output.
 use std::{
     collections::BTreeMap,
     process::{Child, Command},
@@ -10,7 +10,6 @@ use millstream::{
     client::{Reader, Writer},
     prelude::*,
 };
-use millstream_integration_tests::kafka::{Signal, send_signal};
 use tempfile::TempDir;
 
 use super::{Site, instance::KEYS};
@@ -27,12 +26,10 @@ impl Drop for Process {
     }
 }
 
-pub(super) struct Application<'a> {
-    site: &'a Site,
+pub(super) struct Application {
     pub(super) id: String,
-    standby_replicas: u8,
-    instances: BTreeMap<usize, Process>,
-    dir: TempDir,
+    _process: Process,
+    _dir: TempDir,
     input: Writer<i64, i64>,
     output: Reader<i64, i64>,
     sent: i64,
@@ -40,23 +37,18 @@ pub(super) struct Application<'a> {
     pending: BTreeMap<(i64, i64), Instant>,
 }
 
-/// What the output has shown during a period.
-#[derive(Default)]
-pub(super) struct Observed {
-    pub(super) latencies: Vec<Duration>,
-    pub(super) longest_pause: Duration,
-}
-
-impl<'a> Application<'a> {
-    pub(super) fn new(site: &'a Site, id: String, partitions: i32, standby_replicas: u8) -> Result<Self, BoxError> {
+impl Application {
+    pub(super) fn new(site: &Site, id: String, partitions: i32) -> Result<Self, BoxError> {
         let [input, output] = ["in", "out"].map(|name| format!("{id}.{name}"));
         site.observer.create_topics(&[&input, &output], partitions)?;
+        let (dir, mut command) = (tempfile::tempdir()?, Command::new(std::env::current_exe()?));
+        command
+            .args(["scale-instance", &site.proxy.bootstrap(), &id])
+            .arg(dir.path());
         Ok(Self {
-            site,
             id,
-            standby_replicas,
-            instances: BTreeMap::new(),
-            dir: tempfile::tempdir()?,
+            _process: Process(command.env("RUST_LOG", "warn").spawn()?),
+            _dir: dir,
             input: site.cluster.writer(&input, I64Serde, I64Serde)?,
             output: site
                 .cluster
@@ -64,21 +56,6 @@ impl<'a> Application<'a> {
             sent: 0,
             pending: BTreeMap::new(),
         })
-    }
-
-    pub(super) fn start(&mut self, instance: usize) -> Result<(), BoxError> {
-        let mut command = Command::new(std::env::current_exe()?);
-        command.args(["scale-instance", &self.site.proxy.bootstrap(), &self.id]);
-        command
-            .arg(self.dir.path().join(instance.to_string()))
-            .arg(self.standby_replicas.to_string());
-        self.instances
-            .insert(instance, Process(command.env("RUST_LOG", "warn").spawn()?));
-        Ok(())
-    }
-
-    pub(super) fn signal(&self, instance: usize, signal: Signal) -> Result<(), BoxError> {
-        Ok(send_signal(self.instances[&instance].0.id(), signal)?)
     }
 
     /// Gives the table this many further rows.
@@ -91,10 +68,10 @@ impl<'a> Application<'a> {
         self.drain()
     }
 
-    /// Sends `rate` records a second.
-    pub(super) fn feed(&mut self, rate: u32, length: Duration) -> Result<Observed, BoxError> {
-        let (start, mut observed) = (Instant::now(), Observed::default());
-        let (mut send_at, mut output_at) = (start, None);
+    /// Sends `rate` records a second, and returns the latencies of the results.
+    pub(super) fn feed(&mut self, rate: u32, length: Duration) -> Result<Vec<Duration>, BoxError> {
+        let (start, mut latencies) = (Instant::now(), Vec::new());
+        let mut send_at = start;
         while start.elapsed() < length {
             if Instant::now() >= send_at {
                 self.pending.insert((self.sent % KEYS, self.sent), Instant::now());
@@ -104,12 +81,9 @@ impl<'a> Application<'a> {
                 // Equal timestamps would leave the order undefined.
                 thread::sleep(millis(1));
             }
-            let latency = self.receive(send_at.saturating_duration_since(Instant::now()))?;
-            observed.longest_pause = observed.longest_pause.max(output_at.unwrap_or(start).elapsed());
-            output_at = latency.map(|_| Instant::now()).or(output_at);
-            observed.latencies.extend(latency);
+            latencies.extend(self.receive(send_at.saturating_duration_since(Instant::now()))?);
         }
-        Ok(observed)
+        Ok(latencies)
     }
 
     pub(super) fn drain(&mut self) -> Result<(), BoxError> {

@@ -12,7 +12,6 @@ pub(crate) struct Arguments {
     /// The application ID. The topology is exact if it starts with `exact`.
     id: String,
     state_dir: PathBuf,
-    standby_replicas: u8,
 }
 
 pub(crate) async fn run(arguments: Arguments) -> Result<(), BoxError> {
@@ -30,7 +29,6 @@ pub(crate) async fn run(arguments: Arguments) -> Result<(), BoxError> {
         .client_id("scale")
         .state_dir(&arguments.state_dir)
         .processing_guarantee(ProcessingGuarantee::ExactlyOnce)
-        .standby_replicas(arguments.standby_replicas.into())
         // The records of the repartition topic are counted afterwards.
         .repartition_purge_interval(hours(1));
     Ok(app.run(builder.build()?, CloseOptions::default()).await?)

@@ -1,4 +1,4 @@
-//! `cargo xtask bench scale`: what `exact()` and `like_kafka_streams()` send to the broker, and how long their output pauses.
+//! `cargo xtask bench scale`: what `exact()` and `like_kafka_streams()` send to the broker.
 #![expect(clippy::print_stdout, reason = "the results are the program's output")]
 mod application;
 mod capacity;
@@ -12,15 +12,13 @@ use millstream::{
     prelude::*,
 };
 use millstream_integration_tests::{
-    kafka::{Observer, ServerConfig, Signal, View},
-    proxy::{Action, Proxy, Rule, Side, SlowLink, api},
+    kafka::{Observer, ServerConfig, View},
+    proxy::{Proxy, api},
 };
 use rdkafka::Message;
 
-const MODES: [&str; 2] = ["exact", "new"];
+const MODES: [&str; 2] = ["exact", "like_kafka_streams"];
 const PERIOD: Duration = Duration::from_secs(20);
-/// It covers the wait of a closing instance.
-const EVENT: Duration = Duration::from_secs(30);
 
 /// Compares `StreamsBuilder::exact()` with `like_kafka_streams()` under exactly-once, through a counting proxy.
 #[derive(clap::Args)]
@@ -28,11 +26,8 @@ pub(crate) struct Options {
     /// The partition counts, separated by commas.
     #[arg(long, value_delimiter = ',', default_value = "12,120,300")]
     partitions: Vec<i32>,
-    /// Measure the pauses while instances start, stop and die instead.
-    #[arg(long, conflicts_with = "partitions")]
-    pauses: bool,
     /// Simulate one instance for every ten partitions instead, and count their reports.
-    #[arg(long, conflicts_with = "pauses")]
+    #[arg(long)]
     capacity: bool,
 }
 
@@ -53,10 +48,6 @@ pub(crate) fn run(options: &Options) -> Result<(), BoxError> {
         cluster: KafkaCluster::connect(server.bootstrap(), &[])?,
         observer: server.observer()?,
     };
-    if options.pauses {
-        println!("| Builder | Added | Closed | Restarted | Killed |\n|---|---|---|---|---|");
-        return MODES.iter().try_for_each(|mode| pauses(&site, mode));
-    }
     println!(
         "| Partitions | Builder | kB sent | Requests | Records | Transaction markers | Idle requests | Median latency, s |\n\
          |---|---|---|---|---|---|---|---|"
@@ -69,8 +60,7 @@ pub(crate) fn run(options: &Options) -> Result<(), BoxError> {
 
 /// Prints the rates of one instance at ten records a second.
 fn traffic(site: &Site, mode: &str, partitions: i32) -> Result<(), BoxError> {
-    let mut app = Application::new(site, format!("{mode}-{partitions:05}"), partitions, 0)?;
-    app.start(0)?;
+    let mut app = Application::new(site, format!("{mode}-{partitions:05}"), partitions)?;
     app.load((10 * partitions).into())?;
     app.feed(10, PERIOD / 2)?;
     let mut topics = site.observer.topics()?;
@@ -79,7 +69,7 @@ fn traffic(site: &Site, mode: &str, partitions: i32) -> Result<(), BoxError> {
     let written = admin.partitions(&topics, PERIOD)?;
     let starts = admin.log_end_offsets(&written, PERIOD)?;
     site.proxy.forget_requests();
-    let mut latencies = app.feed(10, PERIOD)?.latencies;
+    let mut latencies = app.feed(10, PERIOD)?;
     let ((requests, bytes), commits) = (site.proxy.totals(), site.proxy.seen(api::END_TXN));
     let ranges = starts
         .into_iter()
@@ -112,35 +102,5 @@ fn traffic(site: &Site, mode: &str, partitions: i32) -> Result<(), BoxError> {
         .ok_or("no result has arrived")?
         .as_secs_f64();
     println!("| {partitions} | `{mode}()` | {} | {latency:.2} |", rates.join(" | "));
-    Ok(())
-}
-
-/// Prints the longest time without any output after each event, with a standby replica and slow restoration.
-fn pauses(site: &Site, mode: &str) -> Result<(), BoxError> {
-    let mut app = Application::new(site, mode.to_owned(), 8, 1)?;
-    (0..3).try_for_each(|instance| app.start(instance))?;
-    sleep(PERIOD);
-    app.load(200_000)?;
-    app.feed(50, EVENT)?;
-    let link = SlowLink {
-        latency: Duration::ZERO,
-        bytes_per_second: 50_000,
-    };
-    let _slow = site
-        .proxy
-        .arm(Rule::every(Side::Response, Action::Slow(link)).client("scale-restore"));
-    app.start(3)?;
-    let mut observed = vec![app.feed(50, 5 * EVENT)?];
-    app.signal(0, Signal::Terminate)?;
-    observed.push(app.feed(50, EVENT)?);
-    app.start(0)?;
-    observed.push(app.feed(50, 2 * EVENT)?);
-    app.signal(1, Signal::Kill)?;
-    observed.push(app.feed(50, 2 * EVENT)?);
-    app.drain()?;
-    let pauses = observed
-        .iter()
-        .map(|each| format!("{:.1}", each.longest_pause.as_secs_f64()));
-    println!("| `{mode}()` | {} |", Vec::from_iter(pauses).join(" | "));
     Ok(())
 }

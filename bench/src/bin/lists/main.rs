@@ -1,4 +1,7 @@
 //! Serves recommendation lists by query from two instances, and kills one. The other instance is this process.
+#![expect(clippy::print_stdout, reason = "the results are the program's output")]
+mod instance;
+
 use std::{
     cmp::Reverse,
     collections::{BTreeMap, BTreeSet},
@@ -7,36 +10,42 @@ use std::{
     time::{Duration, Instant},
 };
 
-use clap::Args;
+use clap::{Parser, Subcommand};
 use millstream::{prelude::*, queries::Remote};
 use millstream_bench::{
     input::{random, schedule},
     percentiles,
     recommendations::{LENGTH, Neighbours, load_clicks, neighbours},
 };
-use millstream_test_broker::{JvmCluster, ServerConfig, Signal, free_ports};
+use millstream_test_broker::{JvmCluster, ServerConfig, free_ports};
 use tokio::runtime::Runtime;
 
-use crate::{
-    PARTITIONS,
-    instance::{Instance, Settings},
-    wait_until,
-};
+use self::instance::{Instance, Settings};
 
 /// The application ID and the input topic.
-pub(crate) const NAME: &str = "lists";
+const NAME: &str = "lists";
+const PARTITIONS: i32 = 6;
 
-#[derive(Args)]
-pub(crate) struct Options {
+#[derive(Parser)]
+#[command(subcommand_negates_reqs = true)]
+struct Options {
     /// A CSV file in time order, whose first columns are the numbers of a visit and an item.
-    #[arg(long)]
-    clicks: PathBuf,
+    #[arg(long, required = true)]
+    clicks: Option<PathBuf>,
     /// Queries per second.
     #[arg(long, default_value_t = 1_000, value_parser = clap::value_parser!(u32).range(1..=10_000))]
     rate: u32,
     /// The length of each measurement. The last one lasts until the survivor has all tasks.
     #[arg(long, default_value_t = 10, value_parser = clap::value_parser!(u64).range(1..=600))]
     seconds: u64,
+    #[command(subcommand)]
+    child: Option<Child>,
+}
+
+#[derive(Subcommand)]
+enum Child {
+    #[command(hide = true)]
+    Instance(Settings),
 }
 
 #[derive(Clone)]
@@ -128,8 +137,23 @@ fn start_broker() -> Result<JvmCluster, BoxError> {
     Ok(JvmCluster::start(&config)?)
 }
 
-pub(crate) fn run(options: &Options) -> Result<(), BoxError> {
-    let clicks = load_clicks(&options.clicks)?
+fn wait_until(what: &str, mut poll: impl FnMut() -> Option<()>) -> Result<(), BoxError> {
+    let start = Instant::now();
+    while poll().is_none() {
+        if start.elapsed() > seconds(60) {
+            return Err(format!("timed out waiting until {what}").into());
+        }
+        std::thread::sleep(millis(20));
+    }
+    Ok(())
+}
+
+fn main() -> Result<(), BoxError> {
+    let options = Options::parse();
+    if let Some(Child::Instance(settings)) = options.child {
+        return instance::serve(&settings);
+    }
+    let clicks = load_clicks(&options.clicks.unwrap_or_default())?
         .iter()
         .map(|(visit, item)| (i64::from(*visit), i64::from(*item)));
     let (broker, state, builder) = (start_broker()?, tempfile::tempdir()?, StreamsBuilder::exact());
@@ -145,13 +169,12 @@ pub(crate) fn run(options: &Options) -> Result<(), BoxError> {
     );
     let settings = Settings {
         bootstrap: broker.bootstrap(),
-        protocol: NAME.into(),
         name: "pod-0".into(),
         port: free_ports(1)?[0],
         state: state.path().into(),
     };
     let app = load.runtime.block_on(settings.app().start(builder.build()?))?;
-    let other = Instance::start(&broker.bootstrap(), NAME, 1, None)?;
+    let other = Instance::start(&broker.bootstrap())?;
     load.runtime.block_on(app.until_caught_up(minutes(2)))?;
     let (caught_up, seen) = (Instant::now(), app.store::<i64, Vec<i64>>("seen")?);
     let active = (app.local(&seen)?, app.local(&ranked)?);
@@ -189,7 +212,7 @@ pub(crate) fn run(options: &Options) -> Result<(), BoxError> {
         owners.clone().list(visit)
     })?;
     load.measure("A list with standby reads", &lists, timed, list)?;
-    other.signal(Signal::Kill)?;
+    drop(other);
     let is_failing_over = |at| timed(at) || (at < minutes(1) && tasks_here() < 2 * PARTITIONS);
     load.measure("The same after `kill -9`", &lists, is_failing_over, list)?;
     println!("\nThe survivor has {} of {} tasks.", tasks_here(), 2 * PARTITIONS);

@@ -1,0 +1,67 @@
+//! The instance that is killed, as a child process.
+use std::{
+    path::PathBuf,
+    process::{Child, Command, Stdio},
+};
+
+use clap::Args;
+use millstream::{http::HttpService, prelude::*};
+use millstream_test_broker::free_ports;
+
+use crate::NAME;
+
+/// The arguments of the child process.
+#[derive(Args)]
+pub(crate) struct Settings {
+    pub(crate) bootstrap: String,
+    pub(crate) name: String,
+    pub(crate) port: u16,
+    pub(crate) state: PathBuf,
+}
+
+impl Settings {
+    pub(crate) fn app(&self) -> KafkaStreamsBuilder {
+        KafkaStreams::builder(NAME)
+            .group_protocol(GroupProtocol::Streams)
+            .bootstrap_servers(self.bootstrap.clone())
+            .instance_name(self.name.clone())
+            .standby_replicas(1)
+            .state_dir(self.state.clone())
+            .application_server("127.0.0.1", self.port)
+    }
+}
+
+#[tokio::main]
+pub(crate) async fn serve(settings: &Settings) -> Result<(), BoxError> {
+    // Standard input closes when the parent ends.
+    std::thread::spawn(|| std::process::exit(std::io::stdin().read_line(&mut String::new()).map_or(1, |_| 0)));
+    let (builder, app) = (StreamsBuilder::exact(), settings.app());
+    drop(millstream_bench::recommendations::neighbours(&builder, NAME));
+    tokio::spawn(HttpService::new(app.handle()).serve(settings.port));
+    Ok(app.run(builder.build()?, CloseOptions::default()).await?)
+}
+
+/// Dropping it kills the process.
+pub(crate) struct Instance {
+    child: Child,
+    _state: tempfile::TempDir,
+}
+
+impl Instance {
+    pub(crate) fn start(bootstrap: &str) -> Result<Self, BoxError> {
+        let (port, state) = (free_ports(1)?[0], tempfile::tempdir()?);
+        let child = Command::new(std::env::current_exe()?)
+            .args(["instance", bootstrap, "pod-1", &port.to_string()])
+            .arg(state.path())
+            .stdin(Stdio::piped())
+            .spawn()?;
+        Ok(Self { child, _state: state })
+    }
+}
+
+impl Drop for Instance {
+    fn drop(&mut self) {
+        self.child.kill().ok();
+        self.child.wait().ok();
+    }
+}
