@@ -88,7 +88,7 @@ impl<K, V> Local<K, V> {
     /// reach the brokers. For an optimised source table, it also grows while a dead owner's transaction holds the
     /// committed offset. Global tables are not checked against the bound.
     ///
-    /// Without a bound, an owner that is cut off from its group reports `Current` until it learns that it was fenced.
+    /// Without a bound, an active task serves queries for 45 s after its last heartbeat, or for a longer session timeout.
     #[must_use]
     pub fn max_staleness(mut self, bound: Duration) -> Self {
         self.source.max_staleness = Some(bound);
