@@ -183,6 +183,7 @@ pub fn oversized_record_is_rejected_before_sending(cluster: &dyn Cluster, names:
 }
 
 /// After a commit that needed no retry, `is_settled` returns true: the producer may begin another transaction.
+/// It reports no disruption either.
 pub fn producer_is_reusable_after_a_clean_commit(cluster: &dyn Cluster, names: &TestNames) -> Outcome {
     create_topics(cluster, &[(names.topic("t"), 1)])?;
     // A busy broker can cause a retry. The producer is then not reusable, so each attempt creates a new producer.
@@ -193,7 +194,7 @@ pub fn producer_is_reusable_after_a_clean_commit(cluster: &dyn Cluster, names: &
         poll_until_done("commit", || {
             producer.poll_commit(&[], &GroupIdentity::non_member(&names.group()))
         })?;
-        Ok(producer.is_settled().then_some(()))
+        Ok((producer.is_settled() && !producer.take_disruption()).then_some(()))
     })?)
 }
 

@@ -3,7 +3,7 @@ use std::sync::Arc;
 
 use millstream::{
     cluster::{Cluster, ErrorClass, OffsetToCommit, Result, TopicPartition},
-    internal::cluster::{GroupClient, GroupIdentity, GroupRequest, GroupResponse, Producer},
+    internal::cluster::{GroupClient, GroupIdentity, GroupRequest, GroupResponse, Producer, codes::ILLEGAL_GENERATION},
 };
 
 use super::{
@@ -52,7 +52,11 @@ fn committed(
 }
 
 fn commit_transaction(producer: &mut dyn Producer, offsets: &[OffsetToCommit], identity: &GroupIdentity) -> Result<()> {
-    poll_until_done("commit", || producer.poll_commit(offsets, identity))
+    poll_until_done("commit", || match producer.poll_commit(offsets, identity) {
+        // It could continue with a newer identity, but there is none.
+        Err(error) if error.code == ILLEGAL_GENERATION => Err(error.of_class(ErrorClass::Migrated)),
+        other => other,
+    })
 }
 
 /// Members and non-members can fetch committed offsets and metadata. A partition without a commit has no offset.

@@ -68,6 +68,12 @@ pub fn offsets_are_looked_up_by_timestamp(cluster: &dyn Cluster, names: &TestNam
         self::admin(cluster)?.high_watermarks(std::slice::from_ref(&partition), LIMIT)?,
         [4]
     );
+    let mut admin = self::admin(cluster)?;
+    admin.high_watermarks(std::slice::from_ref(&partition), LIMIT)?;
+    assert!(
+        !admin.has_new_leader(&[partition], LIMIT),
+        "the first leader is not new"
+    );
     Ok(())
 }
 

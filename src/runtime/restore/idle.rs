@@ -18,7 +18,7 @@ use crate::{
 /// How long a database stays open without a role. Only the time in which all tasks of the instance run counts.
 const LINGER: Duration = Duration::from_secs(5);
 
-/// A database that nobody uses.
+/// A database that no task or replica uses.
 pub(in crate::runtime) struct Idle {
     pub(super) database: TaskDatabase,
     pub(super) was_replica: bool,

@@ -12,7 +12,7 @@ use super::{
 };
 
 const CLIENT_ID: &str = "millstream-probe";
-/// Nobody knows which broker is silent, so the first probe goes to several. The next ones go to the fastest.
+/// Any broker may be the silent one, so the first probe goes to several. The next ones go to the fastest.
 const CANDIDATES: usize = 3;
 /// How long that connection stays open without an overdue request.
 const MAX_IDLE: Duration = Duration::from_secs(10);

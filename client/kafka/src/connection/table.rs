@@ -89,7 +89,7 @@ pub const PROPERTIES: &[ClientProperty] = &[
         Native(COMMON, "`540000`", "A connection idle for longer is not reused. Can only be lowered.")),
     row("request.timeout.ms", "",
         Native(EITHER, "30000; 10000 for group, transaction and admin requests",
-        "Excludes throttling and a response that is still arriving. Keep it below `session_timeout`, or prefix it.")),
+        "Excludes throttling and a response that is still arriving. A heartbeat waits at most a third of the session at first.")),
     row("metadata.recovery.strategy", "",
         Native(COMMON, "`rebootstrap`", "`none` ignores a broker's `REBOOTSTRAP_REQUIRED`.")),
     row("ssl.ca.location", "ssl.truststore.location", Security),

@@ -75,12 +75,11 @@ pub(crate) fn a_transaction_commits_records_and_offsets(kafka: &KafkaCluster) {
         Err(error) => Some(error),
     });
     assert_eq!(refused.code, 22, "{refused}");
-    // The next producer aborts the open transaction.
-    let mut committing = begin("committed");
-    done(|| committing.poll_commit(offsets, &identity(1)).unwrap());
+    // The transaction is still open.
+    done(|| late.poll_commit(offsets, &identity(1)).unwrap());
 
-    assert_eq!(read(kafka, &topic, Isolation::ReadCommitted), ["committed"]);
-    assert_eq!(read(kafka, &topic, Isolation::ReadUncommitted).len(), 3);
+    assert_eq!(read(kafka, &topic, Isolation::ReadCommitted), ["of an old generation"]);
+    assert_eq!(read(kafka, &topic, Isolation::ReadUncommitted).len(), 2);
     let mut admin = kafka.group_admin("some-admin").unwrap();
     assert_eq!(admin.committed(&group, TIMEOUT).unwrap(), [offset]);
 }
