@@ -162,7 +162,8 @@ impl StreamsConfig {
     /// (`group.min.session.timeout.ms`, or `group.streams.min.session.timeout.ms` for streams groups).
     ///
     /// An administrator can also configure a streams group directly: `kafka-configs.sh --entity-type groups` sets
-    /// `streams.session.timeout.ms` and `streams.num.standby.replicas`.
+    /// `streams.session.timeout.ms` and `streams.num.standby.replicas`. The freshness of queries follows only this setting,
+    /// so set it to the same value.
     ///
     /// In an exact topology with this setting, with requests or in a classic group, the other instances abort the open
     /// transaction of a removed member. Name all instances or none, or that transaction has to time out.

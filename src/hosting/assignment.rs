@@ -22,6 +22,8 @@ pub(crate) struct Heartbeats {
     /// When the last heartbeat and the last successful heartbeat were sent, in milliseconds since the epoch.
     pub(crate) sent_ms: i64,
     confirmed_ms: i64,
+    /// Whether the member waits for a rebalance, during which it sends none.
+    pub(crate) is_rebalancing: bool,
 }
 
 impl Heartbeats {
@@ -63,6 +65,8 @@ pub(crate) struct Assignment {
     members: BTreeMap<u64, TaskLists>,
     /// Each member's ID, and the send time of its last successful heartbeat.
     confirmed_ms: Vec<(u64, i64)>,
+    /// Whether any member waits for a rebalance.
+    pub(crate) is_rebalancing: bool,
     /// The highest epoch of a member. It changes whenever any member of the group joins or leaves.
     pub(crate) epoch: Option<i32>,
     phase: Phase,
@@ -73,6 +77,7 @@ pub(crate) struct Assignment {
 impl Assignment {
     pub(crate) fn update(&mut self, members: &[MemberStatus<'_>]) {
         self.confirmed_ms = members.iter().map(|m| (m.member, m.heartbeats.confirmed_ms)).collect();
+        self.is_rebalancing = members.iter().any(|m| m.heartbeats.is_rebalancing);
         self.epoch = members.iter().filter_map(|m| m.epoch).max();
         let unchanged = |m: &MemberStatus<'_>| self.members.get(&m.member) == Some(m.tasks);
         if members.len() != self.members.len() || !members.iter().all(unchanged) {

@@ -296,7 +296,7 @@ impl Source {
     fn check_ownership(&self, partition: i32, member: u64) -> Result<()> {
         let bound = match self.max_staleness {
             Some(bound) => bound.max(MIN_OWNERSHIP_TIMEOUT),
-            None if self.allows_standbys => return Ok(()),
+            None if self.allows_standbys || self.queries.owners.assignment().is_rebalancing => return Ok(()),
             None => KAFKA_SESSION_TIMEOUT.max(self.queries.session_timeout),
         };
         if self

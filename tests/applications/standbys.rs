@@ -10,11 +10,11 @@ use crate::support::{
     wait_for_counts, word_count,
 };
 use millstream::{
-    CloseOptions, GroupProtocol, KafkaStreams, KafkaStreamsBuilder,
     cluster::{
         Isolation,
         memory::{MemoryCluster, MemoryClusterConfig},
     },
+    prelude::*,
 };
 
 const CHANGELOG: &str = "word-count-counts-changelog";
@@ -98,4 +98,48 @@ async fn assert_standby_promotion(protocol: GroupProtocol) {
     lines.assert_counted_once(&cluster).await;
     close(third).await;
     close(second).await;
+}
+
+#[tokio::test]
+async fn a_store_in_memory_without_a_changelog_starts_empty_when_its_task_returns() {
+    let (cluster, root) = (
+        support::cluster_with_heartbeat(200, &["in"], 2),
+        tempfile::tempdir().unwrap(),
+    );
+    let builder = StreamsBuilder::like_kafka_streams();
+    let records = builder.stream::<i64, i64>("in").group_by_key();
+    drop(records.clone().count_with("logged"));
+    let unlogged = records
+        .count_with(Materialized::named("unlogged").in_memory().logging(false))
+        .queryable();
+    let topology = builder.build().unwrap();
+    let start = |dir| running_app(app(&root.path().join(dir)), &cluster, topology.clone());
+    let first = start("a").await;
+    cluster
+        .write::<i64, i64>("in", I64Serde, I64Serde, (0..20).map(|n| (n, n)))
+        .unwrap();
+    first.until_caught_up(TIMEOUT).await.unwrap();
+    let unlogged = first.local(&unlogged).unwrap();
+    let rows = || {
+        (0..20)
+            .filter(|key| unlogged.get(key).is_ok_and(|row| row.is_some()))
+            .count()
+    };
+    let running = || {
+        first
+            .metrics_handle()
+            .report()
+            .tasks
+            .iter()
+            .filter(|task| task.is_running)
+            .count()
+    };
+    assert_eq!(rows(), 20);
+    let second = start("b").await;
+    until("a task has moved", || running() == 1 && (1..20).contains(&rows())).await;
+    let kept = rows();
+    close(second).await;
+    until("the task is back", || running() == 2 && unlogged.get(&-1).is_ok()).await;
+    assert_eq!(rows(), kept);
+    close(first).await;
 }

@@ -369,6 +369,7 @@ impl ClassicControl {
         };
         let actions = member.membership.step(millis(now.elapsed), response);
         let membership = &member.membership;
+        member.heartbeats.is_rebalancing = membership.is_rebalancing();
         member.link.publish(membership.identity(), membership.is_settled());
         for action in actions {
             match action {

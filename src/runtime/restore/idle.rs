@@ -5,35 +5,67 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use super::updater::{UpdaterParts, close, open_database};
+use super::{
+    source_tables::is_restored,
+    updater::{UpdaterParts, close, open_database, restore_error},
+};
 use crate::{
     cluster::TaskId,
     dsl::{internal::IntoOrdered, topology::Subtopology},
     error::{Error, ErrorKind, Result},
     runtime::shared::state_machine::State,
-    state::internal::TaskDatabase,
+    state::{
+        StoreKind,
+        internal::{StoreIndex, TaskDatabase},
+    },
     task::task_name,
 };
 
 /// How long a database stays open without a role. Only the time in which all tasks of the instance run counts.
 const LINGER: Duration = Duration::from_secs(5);
 
+/// Why a database is idle.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Former {
+    Replica,
+    /// Its task restarts on the same member, so no other has processed its input.
+    Restarting,
+    Other,
+}
+
 /// A database that no task or replica uses.
 pub(in crate::runtime) struct Idle {
     pub(super) database: TaskDatabase,
-    pub(super) was_replica: bool,
+    pub(super) former: Former,
     since: Option<Duration>,
 }
 
 pub(in crate::runtime) type IdleDatabases = BTreeMap<TaskId, Idle>;
 
 impl Idle {
-    pub(super) fn new(database: TaskDatabase, was_replica: bool) -> Self {
+    pub(super) fn new(database: TaskDatabase, former: Former) -> Self {
         Self {
             database,
-            was_replica,
+            former,
             since: None,
         }
+    }
+
+    /// Empties the stores in memory that have no changelog. They would miss what another owner of the task has written.
+    fn forget_unlogged(&mut self, subtopology: &Subtopology) -> Result<()> {
+        for (index, store) in (0..).map(StoreIndex).zip(&subtopology.stores) {
+            // An index follows its store.
+            let is_index = self
+                .database
+                .specs()
+                .get(index.0 as usize)
+                .is_some_and(|spec| spec.kind == StoreKind::Raw);
+            if self.former != Former::Restarting && !is_restored(store) && !is_index && !self.database.is_durable(index)
+            {
+                self.database.wipe(index).map_err(restore_error)?;
+            }
+        }
+        Ok(())
     }
 }
 
@@ -46,9 +78,12 @@ impl UpdaterParts {
     ) -> Result<(TaskDatabase, T)> {
         let mut idle = match self.idle.remove(&task) {
             Some(idle) => idle,
-            None => Idle::new(open_database(&self.engine, &task_name(task), subtopology)?, false),
+            None => Idle::new(
+                open_database(&self.engine, &task_name(task), subtopology)?,
+                Former::Other,
+            ),
         };
-        match check(self, &mut idle) {
+        match check(self, &mut idle).and_then(|checked| idle.forget_unlogged(subtopology).map(|()| checked)) {
             Ok(checked) => Ok((idle.database, checked)),
             Err(error) => {
                 self.release_after(&error, task, idle);

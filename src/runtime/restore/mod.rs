@@ -9,7 +9,7 @@
 pub(crate) mod globals;
 pub(crate) mod history;
 pub(crate) mod identity;
-mod idle;
+pub(crate) mod idle;
 mod lookups;
 pub(crate) mod positions;
 mod restore_consumer;

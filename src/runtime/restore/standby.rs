@@ -10,7 +10,7 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use super::{
-    idle::Idle,
+    idle::{Former, Idle},
     lookups::Lookups,
     source_tables::in_source,
     staleness::Staleness,
@@ -87,7 +87,7 @@ impl Standbys {
         parts.standby_offsets.forget(task);
         if let Some(Stage::Following(replica, _)) = self.tasks.remove(&task).map(|standby| standby.stage) {
             let database = replica.finish(parts.consumer.as_mut());
-            parts.release(task, Idle::new(database, true));
+            parts.release(task, Idle::new(database, Former::Replica));
         }
     }
 
@@ -297,7 +297,8 @@ fn open(task: TaskId, parts: &mut UpdaterParts, now: Now) -> Result<(RestoringTa
     parts.publish_partition_counts(subtopology)?;
     let changelogs = parts.changelogs(subtopology, task, None, &tables, &mut Lookups::default())?;
     let name = task_name(task);
-    let (database, ()) = parts.take_database((task, subtopology), |parts, Idle { database, .. }| {
+    let (database, ()) = parts.take_database((task, subtopology), |parts, Idle { database, former, .. }| {
+        *former = Former::Replica;
         parts.discard_foreign_rows(&name, database, &changelogs, &tables)?;
         parts.check_standby_logs(database, &changelogs, now.wall_ms)?;
         parts.wipe_outdated(&name, database, &changelogs, now.wall_ms)?;
@@ -315,7 +316,7 @@ fn close_after_error(task: TaskId, replica: RestoringTask, error: &Error, parts:
         format!("task {name}: {error}"),
     );
     let database = replica.finish(parts.consumer.as_mut());
-    parts.release_after(error, task, Idle::new(database, true));
+    parts.release_after(error, task, Idle::new(database, Former::Replica));
     if error.state_error().is_some_and(StateError::is_corruption) {
         parts.forget_offsets(&name);
         wipe(&parts.engine, &name);

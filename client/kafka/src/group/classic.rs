@@ -17,7 +17,11 @@ use millstream_cluster::{
         codes::TIMED_OUT,
     },
 };
-use tokio::{select, sync::mpsc, time::timeout};
+use tokio::{
+    select,
+    sync::mpsc,
+    time::{Instant, timeout},
+};
 
 use crate::{
     connection::{Shared, errors::fatal},
@@ -147,7 +151,7 @@ struct Member {
     rebalance_timeout: Duration,
     /// A third of the session timeout, which leaves time to repeat a heartbeat that was lost.
     heartbeat_timeout: Duration,
-    /// The consecutive requests that have timed out. Each extends the next timeout, in case the broker is only slow.
+    /// The requests that have timed out since the last quick response. Each extends the next timeout, in case the broker is only slow.
     timeouts: u32,
     /// The latest member ID from the broker. The caller may not have received it.
     member_id: String,
@@ -155,10 +159,15 @@ struct Member {
 
 impl Member {
     async fn respond(&mut self, request: ClassicRequest) -> Result<ClassicResponse> {
+        let start = Instant::now();
         let mut response = self.send_request(request).await;
         self.coordinator.handle_result(&mut response);
         let has_timed_out = response.as_ref().is_err_and(|error| error.code == TIMED_OUT);
-        self.timeouts = if has_timed_out { self.timeouts + 1 } else { 0 };
+        if has_timed_out {
+            self.timeouts += 1;
+        } else if start.elapsed() < self.heartbeat_timeout {
+            self.timeouts = 0;
+        }
         match &response {
             Ok(ClassicResponse::Named(id)) => self.member_id.clone_from(id),
             Ok(ClassicResponse::Joined(group)) => self.member_id.clone_from(&group.member_id),

@@ -268,6 +268,11 @@ impl ClassicMembership {
         self.is_unconfirmed
     }
 
+    /// Returns whether the member has had its session up to a request that waits for the other members.
+    pub fn is_rebalancing(&self) -> bool {
+        !self.is_unconfirmed && !self.member_id.is_empty() && self.session_end_ms() == i64::MAX
+    }
+
     /// Returns the assigned tasks, whether or not the member owns them yet.
     pub fn target(&self) -> &TaskLists {
         &self.target

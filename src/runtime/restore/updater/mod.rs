@@ -17,7 +17,7 @@ use std::{
 use super::{
     globals::Globals,
     identity::CheckedLogs,
-    idle::{Idle, IdleDatabases},
+    idle::{Former, Idle, IdleDatabases},
     lookups::Lookups,
     positions::Positions,
     restore_consumer::restore_consumer,
@@ -97,7 +97,7 @@ pub(crate) enum Command {
     /// Stops a standby replica.
     StopStandby(TaskId, usize),
     /// Keeps a database open for its next role.
-    Release(TaskId, TaskDatabase),
+    Release(TaskId, TaskDatabase, Former),
     Close(TaskId, TaskDatabase),
     /// Deletes the corrupt state of a closed task.
     Wipe(String),
@@ -128,9 +128,9 @@ impl UpdaterHandle {
     }
 
     /// Returns a database that a stream thread has used. Its offsets count at once, because the member may now rejoin.
-    pub(crate) fn release(&self, task: TaskId, database: TaskDatabase) {
+    pub(crate) fn release(&self, task: TaskId, database: TaskDatabase, former: Former) {
         self.positions.record(task, &database);
-        self.send(Command::Release(task, database));
+        self.send(Command::Release(task, database, former));
     }
 
     pub(crate) fn send(&self, command: Command) {
@@ -260,7 +260,7 @@ impl StateUpdater {
                 Ok(Command::Cancel(ticket)) => self.cancel(ticket),
                 Ok(Command::StartStandby(task, owner)) => self.standbys.start(task, owner, now),
                 Ok(Command::StopStandby(task, owner)) => self.standbys.revoke(task, owner, &mut self.parts),
-                Ok(Command::Release(task, database)) => self.parts.release(task, Idle::new(database, false)),
+                Ok(Command::Release(task, database, former)) => self.parts.release(task, Idle::new(database, former)),
                 Ok(Command::Close(task, database)) => self.parts.close(task, database),
                 Ok(Command::Wipe(name)) => {
                     self.parts.idle.retain(|task, _| task_name(*task) != name);
@@ -367,7 +367,8 @@ impl StateUpdater {
                     Err(e) => {
                         let name = task_name(request.task);
                         let database = task.finish(self.parts.consumer.as_mut());
-                        self.parts.release_after(&e, request.task, Idle::new(database, false));
+                        self.parts
+                            .release_after(&e, request.task, Idle::new(database, Former::Other));
                         let corruption = e.state_error().is_some_and(StateError::is_corruption);
                         if corruption {
                             self.parts.forget_offsets(&name);
@@ -418,7 +419,7 @@ impl StateUpdater {
             if let Stage::Restoring(task, _) = stage {
                 // Keep the restored rows, which were written together with their offsets.
                 let database = task.finish(self.parts.consumer.as_mut());
-                self.parts.release(request.task, Idle::new(database, false));
+                self.parts.release(request.task, Idle::new(database, Former::Other));
             }
         }
     }

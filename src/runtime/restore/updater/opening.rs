@@ -20,7 +20,11 @@ use crate::{
     runtime::{
         io::retry::retry_if_transient,
         restore::{
-            history::HistoryInputs, identity::TaskLogMetadata, idle::Idle, lookups::Lookups, source_tables::SourceTable,
+            history::HistoryInputs,
+            identity::TaskLogMetadata,
+            idle::{Former, Idle},
+            lookups::Lookups,
+            source_tables::SourceTable,
         },
         shared::role::require_no_role,
     },
@@ -191,13 +195,14 @@ impl StateUpdater {
         self.standbys.stop(task, &mut self.parts);
         self.parts
             .idle
-            .extend(database.map(|database| (task, Idle::new(database, false))));
+            .extend(database.map(|database| (task, Idle::new(database, Former::Other))));
         let (database, (standby, mut checked_logs)) =
             self.parts.take_database((task, subtopology), |parts, idle| {
                 let database = &mut idle.database;
                 parts.discard_foreign_rows(&name, database, &changelogs, &tables)?;
-                let mut standby = idle.was_replica.then(|| checkpoints(database, &changelogs));
-                if !idle.was_replica {
+                let was_replica = idle.former == Former::Replica;
+                let mut standby = was_replica.then(|| checkpoints(database, &changelogs));
+                if !was_replica {
                     parts.wipe_outdated(&name, database, &changelogs, wall_ms)?;
                 } else if is_injected(Mutant::CopyIsNotUsed) {
                     (changelogs.iter().try_for_each(|log| database.wipe(log.store))).map_err(restore_error)?;

@@ -36,7 +36,10 @@ use crate::{
     metrics::thread::MetricsRecorder,
     runtime::{
         io::spill::Spill,
-        restore::updater::{Command, Opened},
+        restore::{
+            idle::Former,
+            updater::{Command, Opened},
+        },
         shared::{link::MemberLink, topology::find_subtopology},
     },
     state::internal::row_cache_bytes,
@@ -307,7 +310,7 @@ impl TaskManager {
     fn return_to_start(&mut self, id: TaskId, ending: Ending) {
         if let Some(slot) = self.slots.get_mut(&id) {
             let before = slot.transition_to(Slot::Created);
-            self.release_slot(before, ending);
+            self.release_slot(before, ending, Former::Restarting);
         }
     }
 
@@ -316,11 +319,11 @@ impl TaskManager {
         self.cx.views.withdraw_active(id, self.link.member);
         self.preparation.forget(id);
         if let Some(slot) = self.slots.remove(&id) {
-            self.release_slot(slot, ending);
+            self.release_slot(slot, ending, Former::Other);
         }
     }
 
-    fn release_slot(&mut self, slot: Slot, ending: Ending) {
+    fn release_slot(&mut self, slot: Slot, ending: Ending, former: Former) {
         match slot {
             Slot::Running(task, preparations) => {
                 preparations.cancel(self.consumer.as_mut());
@@ -335,7 +338,7 @@ impl TaskManager {
                 }
                 match database {
                     Some(database) if ending == Ending::Reset => self.cx.updater.send(Command::Close(id, database)),
-                    Some(database) => self.cx.updater.release(id, database),
+                    Some(database) => self.cx.updater.release(id, database, former),
                     None => tracing::error!(task = name, "the state of a closed task was not flushed to disk"),
                 }
             }

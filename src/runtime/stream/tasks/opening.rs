@@ -24,6 +24,7 @@ use crate::{
     runtime::{
         restore::{
             history::history_partitions,
+            idle::Former,
             source_tables::in_source,
             updater::{Command, OpenRequest, Opened, OpenedTask},
         },
@@ -189,7 +190,7 @@ impl TaskManager {
             }
             // The task was revoked while it was being opened.
             Ok(task) => {
-                self.cx.updater.release(opened.task, task.database);
+                self.cx.updater.release(opened.task, task.database, Former::Other);
                 Ok(())
             }
             Err(e) => {

@@ -15,7 +15,10 @@ use crate::{
     },
     commit::Outcome,
     runtime::{
-        restore::updater::{Command, Opened, OpenedTask},
+        restore::{
+            idle::Former,
+            updater::{Command, Opened, OpenedTask},
+        },
         stream::context::BACKOFF,
     },
     task::task_name,
@@ -134,10 +137,10 @@ impl TaskManager {
             .extract_if(.., |(waiting, ..)| *waiting == ticket)
         {
             self.offsets.cancel(request);
-            self.cx.updater.release(id, task.database);
+            self.cx.updater.release(id, task.database, Former::Other);
         }
         for (_, id, task) in self.starts.waiting.extract_if(.., |(waiting, ..)| *waiting == ticket) {
-            self.cx.updater.release(id, task.database);
+            self.cx.updater.release(id, task.database, Former::Other);
         }
     }
 }
