@@ -1,4 +1,6 @@
 //! Three brokers with three replicas and Kafka's default group settings, observed through librdkafka.
+use std::collections::BTreeMap;
+
 use millstream::{cluster::Cluster, prelude::*};
 use millstream_test_broker::{JvmCluster, ServerConfig};
 use rdkafka::{
@@ -47,7 +49,8 @@ pub(crate) fn consumer(bootstrap: &str, topics: &[&str], partitions: i32) -> Res
 
 pub(crate) struct Brokers {
     pub(crate) cluster: JvmCluster,
-    transactions: BaseConsumer,
+    client: BaseConsumer,
+    aborts: usize,
 }
 
 impl Brokers {
@@ -58,8 +61,12 @@ impl Brokers {
             .property("transaction.state.log.num.partitions", PARTITIONS)
             .property("transaction.abort.timed.out.transaction.cleanup.interval.ms", 10_000);
         let cluster = JvmCluster::start(&config)?;
-        let transactions = consumer(&cluster.bootstrap(), &[TRANSACTIONS], PARTITIONS)?;
-        Ok(Self { cluster, transactions })
+        let client = impatient(&cluster.bootstrap()).create()?;
+        Ok(Self {
+            cluster,
+            client,
+            aborts: 0,
+        })
     }
 
     pub(crate) fn bootstrap(&self) -> String {
@@ -83,7 +90,7 @@ impl Brokers {
     }
 
     fn metadata(&self) -> Option<Metadata> {
-        self.transactions.fetch_metadata(None, seconds(2)).ok()
+        self.client.fetch_metadata(None, seconds(2)).ok()
     }
 
     /// Returns the index of the broker that coordinates the application's group.
@@ -118,26 +125,23 @@ impl Brokers {
     }
 
     /// Returns how many transactions the coordinators have aborted since the last call.
-    pub(crate) fn aborts(&self) -> Result<usize, BoxError> {
-        let (mut aborts, mut unread) = (0, Vec::new());
+    pub(crate) fn aborts(&mut self) -> Result<usize, BoxError> {
+        let (log, mut aborts) = (consumer(&self.bootstrap(), &[TRANSACTIONS], PARTITIONS)?, 0);
+        let mut ends = BTreeMap::new();
         for partition in 0..PARTITIONS {
             until("the end of the transaction log is known", || {
-                let ends = self.transactions.fetch_watermarks(TRANSACTIONS, partition, seconds(2));
-                Ok(ends.map(|(_, end)| unread.push((partition, end))).is_ok())
+                let bounds = log.fetch_watermarks(TRANSACTIONS, partition, seconds(2));
+                Ok(bounds.map(|(_, end)| ends.insert(partition, end)).is_ok())
             })?;
         }
+        ends.retain(|_, end| *end > 0);
         until("the transaction log is read", || {
-            while let Some(record) = self.transactions.poll(millis(0)) {
-                aborts += usize::from(
-                    record.is_ok_and(|r| r.payload().and_then(|value| value.get(ABORT.0)) == Some(&ABORT.1)),
-                );
+            while let Some(Ok(record)) = log.poll(millis(100)).filter(|_| !ends.is_empty()) {
+                aborts += usize::from(record.payload().and_then(|value| value.get(ABORT.0)) == Some(&ABORT.1));
+                ends.retain(|partition, end| *partition != record.partition() || record.offset() + 1 < *end);
             }
-            let positions = self.transactions.position()?;
-            let position = |partition| positions.find_partition(TRANSACTIONS, partition)?.offset().to_raw();
-            Ok(unread
-                .iter()
-                .all(|(partition, end)| position(*partition).unwrap_or(0).max(0) >= *end))
+            Ok(ends.is_empty())
         })?;
-        Ok(aborts)
+        Ok(aborts.saturating_sub(std::mem::replace(&mut self.aborts, aborts)))
     }
 }
