@@ -100,7 +100,8 @@ fn offsets_become_visible_with_the_transaction_and_only_under_a_valid_epoch() {
         member_id: "stranger".into(),
         ..identity
     };
-    for invalid_identity in [stale, unknown_member] {
+    // After a wrong epoch, the commit could continue with the right one.
+    for (invalid_identity, class) in [(stale, ErrorClass::Retry), (unknown_member, ErrorClass::Migrated)] {
         let mut producer = kafka.producer(Some(&unique("id")));
         let handle = producer.topic(&output).unwrap();
         producer.begin_transaction().unwrap();
@@ -112,7 +113,7 @@ fn offsets_become_visible_with_the_transaction_and_only_under_a_valid_epoch() {
                 Err(error) => break error,
             }
         };
-        assert_eq!(error.class, ErrorClass::Migrated, "{error}");
+        assert_eq!(error.class, class, "{error}");
         done(|| producer.poll_abort().unwrap());
     }
     assert_eq!(member.committed(&partition)[0].offset, 5);
