@@ -13,6 +13,11 @@ pub use millstream::prelude::BoxError;
 /// would decide the 99th percentile.
 pub const BROKER_HEAP: [&str; 4] = ["-Xms2g", "-Xmx2g", "-Xmn1536m", "-XX:+AlwaysPreTouch"];
 
+/// Ends this process when its parent ends, which closes its standard input.
+pub fn exit_with_parent() {
+    std::thread::spawn(|| std::process::exit(std::io::stdin().read_line(&mut String::new()).map_or(1, |_| 0)));
+}
+
 /// Returns the median of one or more values.
 pub fn median(values: impl Iterator<Item = f64>) -> f64 {
     let mut values: Vec<_> = values.collect();

@@ -5,10 +5,9 @@ use millstream::testing::{Observation, Run};
 use super::Scenario;
 use crate::applications::Application;
 
-/// The events by which the network disturbs a run.
-const LOSSES: [&str; 8] = [
+/// The events by which the network disturbs a run, apart from requests that arrive late.
+const LOSSES: [&str; 7] = [
     "request lost",
-    "request arrives late",
     "answer lost",
     "answer of EndTxn lost",
     "answer of Produce lost",

@@ -37,7 +37,7 @@ fn topology(engine: Engine) -> Result<Topology, BoxError> {
 
 #[tokio::main(flavor = "current_thread")]
 pub(crate) async fn run(arguments: &Arguments) -> Result<(), BoxError> {
-    std::thread::spawn(|| std::process::exit(std::io::stdin().read_line(&mut String::new()).map_or(1, |_| 0)));
+    millstream_bench::exit_with_parent();
     let filter = tracing_subscriber::EnvFilter::try_from_default_env().unwrap_or_else(|_| "info".into());
     tracing_subscriber::fmt()
         .with_ansi(false)

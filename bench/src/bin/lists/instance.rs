@@ -33,8 +33,7 @@ impl Settings {
 
 #[tokio::main]
 pub(crate) async fn serve(settings: &Settings) -> Result<(), BoxError> {
-    // Standard input closes when the parent ends.
-    std::thread::spawn(|| std::process::exit(std::io::stdin().read_line(&mut String::new()).map_or(1, |_| 0)));
+    millstream_bench::exit_with_parent();
     let (builder, app) = (StreamsBuilder::exact(), settings.app());
     drop(millstream_bench::recommendations::neighbours(&builder, NAME));
     tokio::spawn(HttpService::new(app.handle()).serve(settings.port));
