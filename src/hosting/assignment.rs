@@ -63,8 +63,8 @@ enum Phase {
 #[derive(Debug, Default)]
 pub(crate) struct Assignment {
     members: BTreeMap<u64, TaskLists>,
-    /// Each member's ID, and the send time of its last successful heartbeat.
-    confirmed_ms: Vec<(u64, i64)>,
+    /// The send time of each member's last successful heartbeat.
+    confirmed_ms: BTreeMap<u64, i64>,
     /// Whether any member waits for a rebalance.
     pub(crate) is_rebalancing: bool,
     /// The highest epoch of a member. It changes whenever any member of the group joins or leaves.
@@ -76,7 +76,7 @@ pub(crate) struct Assignment {
 
 impl Assignment {
     pub(crate) fn update(&mut self, members: &[MemberStatus<'_>]) {
-        self.confirmed_ms = members.iter().map(|m| (m.member, m.heartbeats.confirmed_ms)).collect();
+        self.confirmed_ms = members.iter().map(|m| (m.member, m.heartbeats.confirmed_ms)).into_map();
         self.is_rebalancing = members.iter().any(|m| m.heartbeats.is_rebalancing);
         self.epoch = members.iter().filter_map(|m| m.epoch).max();
         let unchanged = |m: &MemberStatus<'_>| self.members.get(&m.member) == Some(m.tasks);
@@ -104,25 +104,15 @@ impl Assignment {
         self.phase == Phase::Stable
     }
 
-    /// Returns whether a heartbeat that the member sent at `since_ms` or later has succeeded.
-    fn is_confirmed_since(&self, member: u64, since_ms: i64) -> bool {
-        self.confirmed_ms
-            .iter()
-            .any(|(id, at_ms)| *id == member && *at_ms >= since_ms)
-    }
-
     /// Returns how long ago the member sent its last successful heartbeat. A clock that was set back counts too.
     pub(crate) fn unconfirmed_for(&self, member: u64, now_ms: i64) -> Duration {
-        let confirmed = self.confirmed_ms.iter().find(|(id, _)| *id == member);
-        confirmed.map_or(Duration::MAX, |(_, at_ms)| {
-            Duration::from_millis(now_ms.abs_diff(*at_ms))
-        })
+        let age = |at_ms: &i64| Duration::from_millis(now_ms.abs_diff(*at_ms));
+        self.confirmed_ms.get(&member).map_or(Duration::MAX, age)
     }
 
     /// Returns whether the task is active on this instance, as confirmed by a heartbeat sent at `since_ms` or later.
     pub(crate) fn is_active_since(&self, task: TaskId, since_ms: i64) -> bool {
-        let mut members = self.members.keys();
-        members.any(|member| self.is_active_on(task, *member) && self.is_confirmed_since(*member, since_ms))
+        (self.confirmed_ms.iter()).any(|(member, at_ms)| *at_ms >= since_ms && self.is_active_on(task, *member))
     }
 
     pub(crate) fn is_active_on(&self, task: TaskId, member: u64) -> bool {

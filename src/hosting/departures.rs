@@ -1,6 +1,6 @@
 //! Remembers the instances that have left the group, so that the web UI can tell a planned close from a failure.
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     sync::{Mutex, MutexGuard, PoisonError},
     time::{Duration, Instant},
 };
@@ -21,6 +21,12 @@ pub(crate) struct Notice {
     pub(crate) error: Option<String>,
     pub(crate) dead_letters: u64,
     pub(crate) dropped: BTreeMap<String, u64>,
+}
+
+/// What an instance has responded when it was asked for its status.
+pub(crate) enum Contact {
+    Running(Address),
+    Stopped(Notice),
 }
 
 type ByAddress = BTreeMap<Address, (Instant, Option<Notice>)>;
@@ -45,21 +51,35 @@ impl Departures {
     }
 
     /// Ignores an address that the group has not listed, which bounds the memory.
-    pub(crate) fn add(&self, notice: Notice, members: &[QueryEndpoint], now: Instant) {
-        let (mut all, (host, port)) = (self.lock(now), &notice.address);
-        if all.contains_key(&notice.address) || members.iter().any(|e| (&e.host, &e.port) == (host, port)) {
+    pub(crate) fn add(&self, notice: Notice, members: &BTreeSet<Address>, now: Instant) {
+        let mut all = self.lock(now);
+        if all.contains_key(&notice.address) || members.contains(&notice.address) {
             all.insert(notice.address.clone(), (now, Some(notice)));
         }
     }
 
-    /// Forgets an instance that has restarted without leaving the group.
-    pub(crate) fn remove(&self, address: &Address) {
-        self.lock(Instant::now()).remove(address);
+    /// Returns the instances that have left without a notice. One that has failed may still respond.
+    pub(crate) fn unexplained(&self, now: Instant) -> BTreeSet<Address> {
+        let all = self.lock(now);
+        let unexplained = all.iter().filter(|(_, (_, notice))| notice.is_none());
+        unexplained.map(|(address, _)| address.clone()).into_set()
     }
 
-    /// Returns when each instance left, and its notice.
-    pub(crate) fn recent(&self, now: Instant) -> ByAddress {
-        self.lock(now).clone()
+    /// Takes in what instances have responded. Returns those that are gone, with when each left and its notice.
+    pub(crate) fn reconcile(&self, contacts: Vec<Contact>, members: &BTreeSet<Address>, now: Instant) -> ByAddress {
+        let mut running = BTreeSet::new();
+        for contact in contacts {
+            match contact {
+                Contact::Stopped(notice) => self.add(notice, members, now),
+                Contact::Running(address) => running.extend([address]),
+            }
+        }
+        let mut all = self.lock(now);
+        // Such an instance has restarted without leaving the group.
+        all.retain(|address, _| !running.contains(address) || !members.contains(address));
+        let gone = all.iter().filter(|(address, _)| !running.contains(*address));
+        gone.map(|(address, departure)| (address.clone(), departure.clone()))
+            .into_map()
     }
 }
 
@@ -87,14 +107,14 @@ mod tests {
                     dead_letters: 0,
                     dropped,
                 },
-                &group(members),
+                &members.iter().map(|port| (String::new(), *port)).into_set(),
                 now,
             );
         };
         let recent = |at| {
             Vec::from_iter(
                 departures
-                    .recent(at)
+                    .reconcile(Vec::new(), &BTreeSet::new(), at)
                     .into_iter()
                     .map(|((_, port), (_, notice))| (port, notice.is_some())),
             )
@@ -106,6 +126,14 @@ mod tests {
         assert_eq!(recent(now), [(1, true), (2, true), (3, false)]);
         departures.group_changed(&group(&[]), &group(&[1]), now);
         assert_eq!(recent(now), [(2, true), (3, false)]);
+        let address = |port| (String::new(), port);
+        let running = Vec::from([2, 3].map(|port| Contact::Running(address(port))));
+        assert!(departures.reconcile(running, &[address(2)].into(), now).is_empty());
+        assert_eq!(
+            recent(now),
+            [(3, false)],
+            "it runs outside the group, so it may still fail"
+        );
         assert_eq!(recent(now + RETENTION), []);
     }
 }

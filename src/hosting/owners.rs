@@ -49,6 +49,13 @@ impl PartitionOwners {
         *known = endpoints;
     }
 
+    /// Returns the addresses of all known instances.
+    #[cfg(feature = "http")]
+    pub(crate) fn addresses(&self) -> std::collections::BTreeSet<Address> {
+        use crate::dsl::internal::IntoOrdered;
+        self.all().into_iter().map(|e| (e.host, e.port)).into_set()
+    }
+
     /// Returns all known endpoints.
     #[cfg(feature = "http")]
     pub(crate) fn all(&self) -> Vec<QueryEndpoint> {

@@ -9,7 +9,11 @@ use std::{
 };
 
 use http_body_util::{BodyExt, Full, Limited};
-use hyper::{Request, StatusCode, body::Bytes, header};
+use hyper::{
+    Method, Request, Response, StatusCode,
+    body::{Bytes, Incoming},
+    header,
+};
 use hyper_util::{
     client::legacy::{Client, connect::HttpConnector},
     rt::TokioExecutor,
@@ -21,7 +25,7 @@ use super::{
     result::{Found, Freshness},
 };
 use crate::{
-    dsl::{store::QueryKey, window::Window},
+    dsl::{prelude::BoxError, store::QueryKey, window::Window},
     error::{Error, ErrorKind, Result},
     hosting::owners::Address,
 };
@@ -58,6 +62,23 @@ fn client() -> &'static Http {
     })
 }
 
+/// Sends a request to a path of another instance.
+pub(crate) async fn send(
+    method: Method,
+    ((host, port), path): (&Address, &str),
+    token: Option<&str>,
+    body: Bytes,
+) -> std::result::Result<Response<Incoming>, BoxError> {
+    let uri = format!("http://{}{path}", authority(host, *port));
+    let mut request = Request::builder().method(method).uri(uri);
+    if let Some(token) = token {
+        // As text, the value would have to be ASCII.
+        request = request.header(header::AUTHORIZATION, format!("Bearer {token}").into_bytes());
+    }
+    let request = request.body(Full::new(body))?;
+    Ok(client().request(request).await?)
+}
+
 /// Looks a key up on another instance. Fails with `Retry` if a different instance or a later attempt may succeed.
 pub(crate) async fn lookup(
     call: &Call<'_>,
@@ -73,11 +94,10 @@ pub(crate) async fn lookup(
 pub(super) async fn post(call: &Call<'_>, parameters: &str, body: Vec<u8>, limit: Duration) -> Result<Found> {
     let (host, port) = call.address;
     let unavailable = |what: String| Error::new(ErrorKind::Retry, format!("the instance at {host}:{port} {what}"));
-    let request =
-        request(call, parameters, body).map_err(|error| unavailable(format!("cannot be queried: {error}")))?;
     let exchange = async {
-        let response = client().request(request).await.map_err(|error| {
-            use std::error::Error as _;
+        let path = path(call, parameters);
+        let response = send(Method::POST, (call.address, &path), call.token, body.into()).await;
+        let response = response.map_err(|error| {
             let cause = error.source().map(|cause| format!(": {cause}")).unwrap_or_default();
             unavailable(format!("does not respond ({error}{cause})"))
         })?;
@@ -130,11 +150,6 @@ pub(super) async fn post(call: &Call<'_>, parameters: &str, body: Vec<u8>, limit
     }
 }
 
-/// Returns the value of the header `Authorization`. As text, it would have to be ASCII.
-pub(crate) fn bearer(token: &str) -> Vec<u8> {
-    format!("Bearer {token}").into_bytes()
-}
-
 /// Returns the message of an error response, without the advice that follows "what to do".
 fn cause(body: &[u8]) -> String {
     let json: serde_json::Value = serde_json::from_slice(body).unwrap_or_default();
@@ -144,26 +159,16 @@ fn cause(body: &[u8]) -> String {
     }
 }
 
-fn request(
-    call: &Call<'_>,
-    parameters: &str,
-    body: Vec<u8>,
-) -> std::result::Result<Request<Full<Bytes>>, hyper::http::Error> {
-    let (host, port) = call.address;
-    let mut uri = format!(
-        "http://{}{PATH}{}?{parameters}&copies={}",
-        authority(host, *port),
+fn path(call: &Call<'_>, parameters: &str) -> String {
+    let mut path = format!(
+        "{PATH}{}?{parameters}&copies={}",
         escaped(call.store),
-        call.allows_standbys,
+        call.allows_standbys
     );
     if let Some(bound) = call.max_staleness {
-        uri += &format!("&max_staleness_ms={}", bound.as_millis().min(u64::MAX.into()));
+        path += &format!("&max_staleness_ms={}", bound.as_millis().min(u64::MAX.into()));
     }
-    let mut request = Request::post(uri);
-    if let Some(token) = call.token {
-        request = request.header(header::AUTHORIZATION, bearer(token));
-    }
-    request.body(Full::new(Bytes::from(body)))
+    path
 }
 
 /// Formats an advertised address as it appears in a URL.

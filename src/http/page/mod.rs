@@ -51,8 +51,8 @@ const ASSETS: &[(&str, &str)] = assets![
 ];
 
 pub(super) fn routes() -> Router<Shared> {
-    let clients = Arc::new(overview::OverviewClients::new());
-    let overview = move |State(shared): State<Shared>| overview::get(shared, clients);
+    let lag = Arc::new(overview::LagCache::default());
+    let overview = move |State(shared): State<Shared>| overview::get(shared, lag);
     let data = Router::new()
         .route("/status", get(status::get))
         .route("/instance/departure", put(overview::departed))

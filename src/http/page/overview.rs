@@ -13,12 +13,8 @@ use axum::{
     response::{IntoResponse, Response},
 };
 use futures::future::{join, join_all};
-use http_body_util::{BodyExt, Empty, Limited};
-use hyper::{Request, StatusCode, body::Bytes, header};
-use hyper_util::{
-    client::legacy::{Client, connect::HttpConnector},
-    rt::TokioExecutor,
-};
+use http_body_util::{BodyExt, Limited};
+use hyper::{Method, StatusCode, body::Bytes};
 use serde_json::{Value, json};
 use tokio::{
     sync::{Mutex, oneshot},
@@ -28,8 +24,7 @@ use tokio::{
 use super::status;
 use crate::{
     client::Progress,
-    dsl::internal::IntoOrdered,
-    hosting::owners::Address,
+    hosting::{departures::Contact, owners::Address},
     http::{
         json,
         reply::{ErrorResponse, json_text},
@@ -37,7 +32,7 @@ use crate::{
     },
     queries::{
         Queries,
-        rpc::{authority, bearer},
+        rpc::{self, authority},
     },
 };
 
@@ -51,55 +46,44 @@ const MAX_STATUS_BYTES: usize = 16 << 20;
 
 type Outcome = Result<Value, Box<dyn Error + Send + Sync>>;
 
-/// The HTTP client for other instances, and the cached lag from the brokers with the time when it was fetched.
-pub(super) struct OverviewClients {
-    client: Client<HttpConnector, Empty<Bytes>>,
-    offsets: Arc<Mutex<Option<(Instant, Value)>>>,
-}
+/// The lag according to the brokers, with the time when it was fetched.
+#[derive(Default)]
+pub(super) struct LagCache(Arc<Mutex<Option<(Instant, Value)>>>);
 
-pub(super) async fn get(shared: Shared, clients: Arc<OverviewClients>) -> Result<Response, ErrorResponse> {
+pub(super) async fn get(shared: Shared, lag: Arc<LagCache>) -> Result<Response, ErrorResponse> {
     let running = shared.handle.running()?;
     let queries = &*running.queries;
-    let members = queries.owners.all().into_iter().map(|e| (e.host, e.port)).into_set();
-    let departures = queries.owners.departures.recent(Instant::now());
-    // An instance that has failed may still respond.
-    let unexplained = departures.iter().filter(|(_, (_, notice))| notice.is_none());
-    let mut asked = members.iter().chain(unexplained.map(|(address, _)| address)).into_set();
-    asked.retain(|address| Some(*address) != queries.address.as_ref());
-    let requests = asked
-        .iter()
-        .map(|address| with_timeout(clients.status(address, queries)));
+    let (departures, members) = (&queries.owners.departures, queries.owners.addresses());
+    let mut asked = departures.unexplained(Instant::now());
+    asked.extend(members.iter().cloned());
+    asked.retain(|address| Some(address) != queries.address.as_ref());
+    let requests = asked.iter().map(|address| with_timeout(status_of(address, queries)));
     let (statuses, brokers) = join(
         join_all(Vec::from_iter(requests)),
-        with_timeout(clients.input(running.progress.clone())),
+        with_timeout(lag.input(running.progress.clone())),
     )
     .await;
-    let mut others = Vec::new();
+    let (mut others, mut contacts) = (Vec::new(), Vec::new());
     for (address, status) in asked.into_iter().zip(statuses) {
         let name = authority(&address.0, address.1);
         match status {
             Ok(mut status) => match serde_json::from_value(status["notice"].take()) {
-                Ok(notice) => queries
-                    .owners
-                    .departures
-                    .add(notice, &queries.owners.all(), Instant::now()),
-                Err(_) => others.push((address, json!({ "address": name, "status": status }))),
+                Ok(notice) => contacts.push(Contact::Stopped(notice)),
+                Err(_) => {
+                    contacts.push(Contact::Running(address.clone()));
+                    others.push((address, json!({ "address": name, "status": status })));
+                }
             },
             Err(error) => others.push((address, json!({ "address": name, "error": error }))),
         }
     }
-    let mut departures = queries.owners.departures.recent(Instant::now());
-    others.retain(|(address, other)| {
-        let is_up = other["status"].is_object();
-        if is_up && departures.remove(*address).is_some() && members.contains(*address) {
-            queries.owners.departures.remove(address);
-        }
-        is_up || !departures.contains_key(*address)
-    });
-    departures.retain(|address, (at, notice)| {
-        Some(address) != queries.address.as_ref() && (notice.is_some() || at.elapsed() > NOTICE_DELAY)
-    });
-    let departed = departures.iter().map(|((host, port), (at, notice))| {
+    contacts.extend(queries.address.clone().map(Contact::Running));
+    let gone = departures.reconcile(contacts, &members, Instant::now());
+    others.retain(|(address, _)| !gone.contains_key(address));
+    let known = gone
+        .iter()
+        .filter(|(_, (at, notice))| notice.is_some() || at.elapsed() > NOTICE_DELAY);
+    let departed = known.map(|((host, port), (at, notice))| {
         json!({ "address": authority(host, *port), "seconds": at.elapsed().as_secs(), "notice": notice })
     });
     let overview = json!({
@@ -122,7 +106,7 @@ pub(super) async fn departed(State(shared): State<Shared>, body: Bytes) -> Resul
     let owners = &shared.handle.running()?.queries.owners;
     (owners.departures).add(
         serde_json::from_slice(&body).map_err(invalid)?,
-        &owners.all(),
+        &owners.addresses(),
         Instant::now(),
     );
     Ok(StatusCode::NO_CONTENT)
@@ -141,42 +125,35 @@ async fn with_timeout(request: impl Future<Output = Outcome>) -> Result<Value, S
     })
 }
 
-impl OverviewClients {
-    pub(super) fn new() -> Self {
-        Self {
-            client: Client::builder(TokioExecutor::new()).build_http(),
-            offsets: Arc::default(),
-        }
+async fn status_of(address: &Address, queries: &Queries) -> Outcome {
+    let response = rpc::send(
+        Method::GET,
+        (address, "/status"),
+        queries.token.as_deref(),
+        Bytes::new(),
+    )
+    .await?;
+    match response.status() {
+        StatusCode::OK => {}
+        StatusCode::UNAUTHORIZED => return Err("token rejected; give all instances the same http_token".into()),
+        StatusCode::FORBIDDEN => return Err("access refused; give all instances the same http_token".into()),
+        other => return Err(format!("HTTP {other}").into()),
     }
-
-    async fn status(&self, (host, port): &Address, queries: &Queries) -> Outcome {
-        let address = &*authority(host, *port);
-        let mut request = Request::get(format!("http://{address}/status"));
-        if let Some(token) = &queries.token {
-            request = request.header(header::AUTHORIZATION, bearer(token));
-        }
-        let request = request.body(Empty::new())?;
-        let response = self.client.request(request).await?;
-        match response.status() {
-            StatusCode::OK => {}
-            StatusCode::UNAUTHORIZED => return Err("token rejected; give all instances the same http_token".into()),
-            StatusCode::FORBIDDEN => return Err("access refused; give all instances the same http_token".into()),
-            other => return Err(format!("HTTP {other}").into()),
-        }
-        let body = Limited::new(response.into_body(), MAX_STATUS_BYTES).collect().await?;
-        let status: Value = serde_json::from_slice(&body.to_bytes()).unwrap_or_default();
-        // Check which instance responded. Behind a load balancer, one instance could otherwise be counted twice.
-        if status["application"] != *queries.application_id || status["address"] != *address {
-            return Err("another server responds at this address; check application_server".into());
-        }
-        if !status["history"].is_array() {
-            return Err("it runs an older version of Millstream, which reports too little".into());
-        }
-        Ok(status)
+    let body = Limited::new(response.into_body(), MAX_STATUS_BYTES).collect().await?;
+    let status: Value = serde_json::from_slice(&body.to_bytes()).unwrap_or_default();
+    // Check which instance responded. Behind a load balancer, one instance could otherwise be counted twice.
+    if status["application"] != *queries.application_id || status["address"] != authority(&address.0, address.1) {
+        return Err("another server responds at this address; check application_server".into());
     }
+    if !status["history"].is_array() {
+        return Err("it runs an older version of Millstream, which reports too little".into());
+    }
+    Ok(status)
+}
 
+impl LagCache {
     async fn input(&self, progress: Arc<Progress>) -> Outcome {
-        let mut cached = self.offsets.clone().lock_owned().await;
+        let mut cached = self.0.clone().lock_owned().await;
         if let Some((at, input)) = &*cached
             && at.elapsed() < OFFSETS_MAX_AGE
         {
