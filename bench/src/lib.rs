@@ -5,7 +5,7 @@ pub mod input;
 pub mod recommendations;
 pub mod usage;
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 pub use millstream::prelude::BoxError;
 
@@ -16,6 +16,21 @@ pub const BROKER_HEAP: [&str; 4] = ["-Xms2g", "-Xmx2g", "-Xmn1536m", "-XX:+Alway
 /// Ends this process when its parent ends, which closes its standard input.
 pub fn exit_with_parent() {
     std::thread::spawn(|| std::process::exit(std::io::stdin().read_line(&mut String::new()).map_or(1, |_| 0)));
+}
+
+/// Polls a condition.
+///
+/// # Errors
+/// The error of the condition, or a timeout after three minutes.
+pub fn until(what: &str, mut holds: impl FnMut() -> Result<bool, BoxError>) -> Result<(), BoxError> {
+    let start = Instant::now();
+    while !holds()? {
+        if start.elapsed() > Duration::from_secs(180) {
+            return Err(format!("timed out waiting until {what}").into());
+        }
+        std::thread::sleep(Duration::from_millis(200));
+    }
+    Ok(())
 }
 
 /// Returns the median of one or more values.

@@ -7,14 +7,11 @@ mod lookups;
 mod service;
 mod traffic;
 
-use std::{
-    path::PathBuf,
-    thread::sleep,
-    time::{Duration, Instant},
-};
+use std::{path::PathBuf, thread::sleep};
 
 use clap::{Parser, Subcommand, ValueEnum};
 use millstream::prelude::*;
+use millstream_bench::until;
 
 use self::{brokers::Brokers, events::Event, instances::Instances, lookups::Lookups, traffic::Traffic};
 
@@ -113,17 +110,6 @@ fn drill(engine: Engine, arguments: &Arguments) -> Result<(), BoxError> {
             log.warnings,
             if log.is_degraded { "yes" } else { "no" }
         );
-    }
-    Ok(())
-}
-
-fn until(what: &str, mut holds: impl FnMut() -> Result<bool, BoxError>) -> Result<(), BoxError> {
-    let start = Instant::now();
-    while !holds()? {
-        if start.elapsed() > minutes(3) {
-            return Err(format!("timed out waiting until {what}").into());
-        }
-        sleep(Duration::from_millis(200));
     }
     Ok(())
 }

@@ -16,6 +16,7 @@ use millstream_bench::{
     input::{random, schedule},
     percentiles,
     recommendations::{LENGTH, Neighbours, load_clicks, neighbours},
+    until,
 };
 use millstream_test_broker::{JvmCluster, ServerConfig, free_ports};
 use tokio::runtime::Runtime;
@@ -137,17 +138,6 @@ fn start_broker() -> Result<JvmCluster, BoxError> {
     Ok(JvmCluster::start(&config)?)
 }
 
-fn wait_until(what: &str, mut poll: impl FnMut() -> Option<()>) -> Result<(), BoxError> {
-    let start = Instant::now();
-    while poll().is_none() {
-        if start.elapsed() > seconds(60) {
-            return Err(format!("timed out waiting until {what}").into());
-        }
-        std::thread::sleep(millis(20));
-    }
-    Ok(())
-}
-
 fn main() -> Result<(), BoxError> {
     let options = Options::parse();
     if let Some(Child::Instance(settings)) = options.child {
@@ -187,11 +177,11 @@ fn main() -> Result<(), BoxError> {
         };
         (0..PARTITIONS).flat_map(here).map(i32::from).sum()
     };
-    wait_until("tasks and standby replicas are in place", || {
+    until("tasks and standby replicas are in place", || {
         let bound = caught_up.elapsed();
-        active.0.clone().max_staleness(bound).get(&-1).ok()?;
-        active.1.clone().max_staleness(bound).get(&-1).ok()?;
-        (tasks_here() == PARTITIONS).then_some(())
+        Ok(active.0.clone().max_staleness(bound).get(&-1).is_ok()
+            && active.1.clone().max_staleness(bound).get(&-1).is_ok()
+            && tasks_here() == PARTITIONS)
     })?;
     let owners = Tables {
         seen: app.remote(&seen)?,
