@@ -59,6 +59,8 @@ pub enum Mutant {
     CopyIsNotUsed,
     /// Purging a repartition topic deletes one unprocessed record.
     PurgedTooMuch,
+    /// A commit that meets a new generation of the group is aborted.
+    NewGenerationAborts,
     /// The reader of an ordered topic uses the highest promise of its writers instead of the lowest.
     HighestPromiseTaken,
     /// A task forwards a promise while it still holds earlier records.
@@ -74,7 +76,7 @@ pub enum Mutant {
 #[cfg(feature = "mutants")]
 impl Mutant {
     /// The bugs that affect any topology.
-    pub const ALL: [Self; 24] = [
+    pub const ALL: [Self; 25] = [
         Self::ReuseProducer,
         Self::OffsetsAskedAgain,
         Self::NoDeduplication,
@@ -99,6 +101,7 @@ impl Mutant {
         Self::DecodeErrorIsNull,
         Self::CopyIsNotUsed,
         Self::PurgedTooMuch,
+        Self::NewGenerationAborts,
     ];
     /// The bugs that affect only ordered repartition.
     pub const ORDERING: [Self; 3] = [

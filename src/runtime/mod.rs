@@ -34,7 +34,7 @@ fn is_transient(class: ErrorClass) -> bool {
 }
 
 /// Hashes a value. The result can differ between Rust releases, so only this process may compare it.
-fn hash(value: impl Hash) -> u64 {
+pub(crate) fn hash(value: impl Hash) -> u64 {
     BuildHasherDefault::<DefaultHasher>::default().hash_one(value)
 }
 

@@ -121,6 +121,11 @@ impl CommitMachine {
         matches!(self.state, State::Flush)
     }
 
+    /// Returns whether the next step reads the group's generation for a transaction.
+    pub fn is_about_to_commit_transaction(&self) -> bool {
+        matches!(self.state, State::Transaction) && self.identity.is_none()
+    }
+
     /// Returns whether a producer is being initialized, and no work depends on the outcome.
     pub fn is_starting_over(&self) -> bool {
         let may_have_committed = matches!(
@@ -381,7 +386,7 @@ impl CommitMachine {
         self.generation_retries += 1;
         let is_known = self.identity.take() != io.identity();
         match step {
-            _ if self.generation_retries > MAX_GENERATION_RETRIES => {
+            _ if self.generation_retries > MAX_GENERATION_RETRIES || is_injected(Mutant::NewGenerationAborts) => {
                 Progress::Error(step, error.of_class(ErrorClass::Migrated))
             }
             _ if !is_known => Progress::Error(step, error.of_class(ErrorClass::Retry)),

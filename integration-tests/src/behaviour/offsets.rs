@@ -54,7 +54,10 @@ fn committed(
 fn commit_transaction(producer: &mut dyn Producer, offsets: &[OffsetToCommit], identity: &GroupIdentity) -> Result<()> {
     poll_until_done("commit", || match producer.poll_commit(offsets, identity) {
         // It could continue with a newer identity, but there is none.
-        Err(error) if error.code == ILLEGAL_GENERATION => Err(error.of_class(ErrorClass::Migrated)),
+        Err(error) if error.code == ILLEGAL_GENERATION => {
+            assert!(producer.survives_new_generation() || error.class != ErrorClass::Retry);
+            Err(error.of_class(ErrorClass::Migrated))
+        }
         other => other,
     })
 }

@@ -56,6 +56,8 @@ const PROTOCOL: &str = "millstream";
 const JAVA_PROTOCOL: &str = "stream";
 /// The interval is short, because only heartbeats announce a rebalance, and they are cheap for brokers.
 const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(500);
+/// How often a join checks whether the commit that it waits for has ended.
+const JOIN_POLL: Duration = Duration::from_millis(5);
 /// How long the first join waits for the scan of the state directory.
 const STATE_SCAN_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long a member that requests an application shutdown waits for the request to reach the other members.
@@ -113,6 +115,8 @@ struct Member {
     /// The generation, the owned tasks and the encoded subscription of the last join request, until it succeeds. A
     /// retry sends the same bytes, so that it causes no extra rebalance.
     last_join: Option<(i32, TaskLists, Vec<u8>)>,
+    /// A join that has been waiting for a commit since this time.
+    next_join: Option<(JoinGroup, Duration)>,
     /// Whether all members of this generation have the same fingerprint.
     has_uniform_fingerprint: bool,
     /// An assignment that is being checked against this topology. The result of the check arrives in `verification`.
@@ -185,7 +189,8 @@ impl ClassicControl {
         for index in 0..self.members.len() {
             self.step_member(index, now);
             if let Some(member) = self.members.get(index) {
-                wake_ms = wake_ms.min(member.membership.next_wake_ms());
+                let retry_ms = (member.next_join.as_ref()).map_or(i64::MAX, |_| millis(now.elapsed + JOIN_POLL));
+                wake_ms = wake_ms.min(member.membership.next_wake_ms()).min(retry_ms);
             }
         }
         self.members.retain(|m| !m.finished);
@@ -292,6 +297,7 @@ impl ClassicControl {
             running: Vec::new(),
             join_count: 0,
             last_join: None,
+            next_join: None,
             has_uniform_fingerprint: false,
             unverified: None,
             verification: None,
@@ -355,12 +361,8 @@ impl ClassicControl {
             ..
         } = self;
         let Some(member) = members.get_mut(index) else { return };
-        let response = member.client.poll();
-        let response = response.map(|response| member.monitor.retry_server_error(response, now.elapsed));
-        let response = response.map(|response| member.check_group_size(response));
-        if let Some(response) = &response {
-            outage.record_result(&parts.blueprint.state, response.as_ref().err(), now.elapsed);
-        }
+        let response = member.poll(outage, parts, now.elapsed);
+        let has_response = response.is_some();
         let response = match response {
             Some(response) => response
                 .map(|response| member.convert_response(response, parts, leader, now))
@@ -371,10 +373,13 @@ impl ClassicControl {
         let membership = &member.membership;
         member.heartbeats.is_rebalancing = membership.is_rebalancing();
         member.link.publish(membership.identity(), membership.is_settled());
+        if has_response {
+            member.link.shared.generation.end_join();
+        }
         for action in actions {
             match action {
                 ClassicAction::Join { identity, owned } => match member.join(identity, &owned, parts, topics) {
-                    Ok(request) => member.client.send(ClassicRequest::Join(request)),
+                    Ok(request) => member.next_join = Some((request, now.elapsed)),
                     Err(error) => {
                         member.link.notify(ToThread::Failed(error.into()));
                         member.end(parts);
@@ -407,6 +412,7 @@ impl ClassicControl {
                 ClassicAction::Left => member.end(parts),
             }
         }
+        member.send_join(now.elapsed);
         // After `Lost`, so that the thread does not resume tasks that it is about to drop.
         member.link.publish_unconfirmed(member.membership.is_unconfirmed());
         if let Some(error) = member.monitor.take_expired(now.elapsed, &parts.blueprint.config) {
@@ -462,6 +468,26 @@ impl Member {
         })
     }
 
+    fn poll(
+        &mut self,
+        outage: &mut CoordinatorOutage,
+        parts: &ClassicParts,
+        now: Duration,
+    ) -> Option<Result<ClassicResponse, ClusterError>> {
+        let response = self.monitor.retry_server_error(self.client.poll()?, now);
+        let response = self.check_group_size(response);
+        outage.record_result(&parts.blueprint.state, response.as_ref().err(), now);
+        Some(response)
+    }
+
+    fn send_join(&mut self, now: Duration) {
+        let generation = &self.link.shared.generation;
+        let may_join = |(_, since): &mut (JoinGroup, Duration)| generation.try_join(now.saturating_sub(*since));
+        if let Some((request, _)) = self.next_join.take_if(may_join) {
+            self.client.send(ClassicRequest::Join(request));
+        }
+    }
+
     /// Encodes the member's subscription.
     fn subscribe(
         &mut self,
@@ -512,7 +538,8 @@ impl Member {
 
     fn leave(&mut self, identity: ClassicIdentity) {
         // A pending verification must not be mistaken for the response to this request.
-        self.unverified = None;
+        (self.unverified, self.next_join) = (None, None);
+        self.link.shared.generation.end_join();
         self.client.send(ClassicRequest::Leave(identity));
     }
 

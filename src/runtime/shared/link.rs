@@ -10,6 +10,7 @@ use std::{
     time::Duration,
 };
 
+use super::generation::GenerationLock;
 use crate::{
     cluster::{
         TaskId, TopicPartition,
@@ -90,6 +91,7 @@ impl ThreadLink {
 #[derive(Debug, Default)]
 pub(crate) struct MemberShared {
     identity: Mutex<Option<GroupIdentity>>,
+    pub(crate) generation: GenerationLock,
     settled: AtomicBool,
     is_unconfirmed: AtomicBool,
     /// The input partitions of each task, if the group protocol assigns them.

@@ -3,6 +3,7 @@
 pub(crate) mod blueprint;
 pub(crate) mod coarse_clock;
 pub(crate) mod connectors;
+pub(crate) mod generation;
 pub(crate) mod ids;
 pub(crate) mod link;
 pub(crate) mod patterns;

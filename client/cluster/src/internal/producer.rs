@@ -123,6 +123,10 @@ pub trait Producer: Send {
     /// Returns `false` if the last commit succeeded, but a duplicate of one of its requests may still be in flight.
     /// The broker could apply that duplicate to the next transaction, so the caller must replace the producer first.
     fn is_settled(&self) -> bool;
+    /// Returns whether a transaction stays open when its offsets are rejected for an outdated generation.
+    fn survives_new_generation(&self) -> bool {
+        true
+    }
     /// Returns whether a connection has failed, or a leader or coordinator has moved, since the last call.
     fn take_disruption(&mut self) -> bool {
         false

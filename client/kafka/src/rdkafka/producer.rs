@@ -369,6 +369,10 @@ impl Producer for RdProducer {
         }
     }
 
+    fn survives_new_generation(&self) -> bool {
+        false
+    }
+
     fn is_settled(&self) -> bool {
         let outstanding = self.handle.outstanding();
         if outstanding > 0 {

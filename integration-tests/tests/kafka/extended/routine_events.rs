@@ -4,7 +4,7 @@ use std::{
     time::{Duration, Instant, UNIX_EPOCH},
 };
 
-use millstream::prelude::*;
+use millstream::{cluster::kafka::Client, prelude::*};
 use millstream_integration_tests::{
     kafka::{KafkaServer, ServerConfig},
     proxy::{Action, Proxy, Rule, Side, api},
@@ -99,17 +99,21 @@ fn exact_counts() -> Topology {
 
 #[test]
 fn a_rebalance_aborts_nothing_on_a_member_that_keeps_its_tasks() {
-    for (builder, guarantee) in [
+    let exact = StreamsBuilder::exact as fn() -> StreamsBuilder;
+    for (builder, guarantee, client) in [
+        (exact, ProcessingGuarantee::ExactlyOnce, Client::Rdkafka),
+        (exact, ProcessingGuarantee::ExactlyOnce, Client::Native),
         (
-            StreamsBuilder::exact as fn() -> StreamsBuilder,
-            ProcessingGuarantee::ExactlyOnce,
+            StreamsBuilder::like_kafka_streams,
+            ProcessingGuarantee::AtLeastOnce,
+            Client::Native,
         ),
-        (StreamsBuilder::like_kafka_streams, ProcessingGuarantee::AtLeastOnce),
     ] {
         let site = Site::new(1);
         let start = |app: KafkaStreamsBuilder| {
             let app = app
                 .group_protocol(GroupProtocol::Classic)
+                .client(client)
                 .processing_guarantee(guarantee);
             site.start(app.commit_interval(millis(100)), counts(&builder()))
         };
@@ -125,7 +129,7 @@ fn a_rebalance_aborts_nothing_on_a_member_that_keeps_its_tasks() {
             let commits = owner.metrics().commits;
             until("the owner commits", || owner.metrics().commits > commits + 4);
         }
-        assert_eq!(site.close(owner).aborts, 0, "{guarantee:?}");
+        assert_eq!(site.close(owner).aborts, 0, "{guarantee:?}, {client:?}");
     }
 }
 

@@ -73,6 +73,8 @@ pub(super) struct Committer {
     idle_commit: idle_commit::IdleCommit,
     /// The value of `StopFlags::commit_request_count` when the last commit began.
     served_commit_requests: u64,
+    /// Since when the commit has been waiting for a join.
+    waits_since: Option<Duration>,
     aborts_in_a_row: u32,
     /// Whether the cause of the abort in progress has been logged.
     is_abort_logged: bool,
@@ -110,6 +112,7 @@ impl Committer {
             next_commit: now.elapsed + cx.config.effective_commit_interval(),
             idle_commit: idle_commit::IdleCommit::default(),
             served_commit_requests: 0,
+            waits_since: None,
             aborts_in_a_row: 0,
             is_abort_logged: false,
             rejected_as: None,
@@ -276,7 +279,16 @@ impl Committer {
     pub(super) fn step(&mut self, parts: Participants<'_>, now: Now) -> Result<Next> {
         let span = parts.recorder.commit_span.clone();
         let _within = span.enter();
+        if self.waits_for_join(now) {
+            self.cx
+                .state
+                .set_wait_reason(self.cx.index, "the group to end a rebalance");
+            return Ok(Next::WaitUntil(now.elapsed + POLL));
+        }
         let step = self.commit.step(&mut parts.tasks.commit_io(), now.elapsed);
+        if self.commit.is_idle() || self.commit.is_starting_over() {
+            self.link.shared.generation.end_commit();
+        }
         match step {
             CommitStep::Pending { wake_at } => {
                 self.cx.state.set_wait_reason(self.cx.index, self.commit.waits_for());
@@ -290,6 +302,17 @@ impl Committer {
                 result.map(|()| Next::Again)
             }
         }
+    }
+
+    /// Returns whether a commit waits for the new generation. In a long rebalance it risks the old one, because the
+    /// transaction would time out.
+    fn waits_for_join(&mut self, now: Now) -> bool {
+        let must_wait = self.commit.is_about_to_commit_transaction()
+            && !self.output.survives_new_generation()
+            && !is_injected(Mutant::NewGenerationAborts)
+            && !self.link.shared.generation.try_commit();
+        self.waits_since = must_wait.then(|| self.waits_since.unwrap_or(now.elapsed));
+        (self.waits_since).is_some_and(|since| now.elapsed < since + self.cx.config.transaction_timeout / 2)
     }
 
     fn handle_outcome(&mut self, outcome: Outcome, parts: Participants<'_>, now: Now) -> Result<()> {

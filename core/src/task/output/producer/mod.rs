@@ -401,6 +401,11 @@ impl Output {
         self.producer.borrow().as_ref().is_none_or(|p| p.is_settled())
     }
 
+    /// Returns whether a transaction stays open when its offsets are rejected for an outdated generation.
+    pub fn survives_new_generation(&self) -> bool {
+        self.with_producer(|p| Ok(p.survives_new_generation())).unwrap_or(true)
+    }
+
     /// Returns whether a connection has failed, or a leader or coordinator has moved, since the last call.
     pub fn take_disruption(&self) -> bool {
         self.was_disrupted.take() | self.with_producer(|p| Ok(p.take_disruption())).unwrap_or(false)
