@@ -93,10 +93,10 @@ fn request_failure(
         }
         1 => {
             world.count_event(match kind {
-                RequestKind::EndTransaction => "answer of EndTxn lost",
-                RequestKind::Heartbeat => "answer of a heartbeat lost",
-                RequestKind::Produce => "answer of Produce lost",
-                _ => "answer lost",
+                RequestKind::EndTransaction => "response to EndTxn lost",
+                RequestKind::Heartbeat => "response to a heartbeat lost",
+                RequestKind::Produce => "response to Produce lost",
+                _ => "response lost",
             });
             vec![(arrival, DeliveryStage::Arrive), end(arrival + response_latency_us)]
         }
@@ -176,7 +176,7 @@ impl Network for InstanceNetwork {
             return Delivery::Answered;
         }
         if kind == RequestKind::Admin {
-            world.count_event("administration without answer");
+            world.count_event("admin request without response");
             world.blocked_us += REQUEST_TIMEOUT_US;
         }
         if !unreachable && world.random.chance(500) {

@@ -91,7 +91,8 @@ impl Run {
         &self.happened
     }
 
-    /// Returns a hash that is equal for runs with the same events in the same order.
+    /// Returns a hash that is equal for runs with the same events in the same order, and the same committed records,
+    /// offsets and offset metadata.
     pub fn fingerprint(&self) -> u64 {
         self.fingerprint
     }

@@ -222,8 +222,7 @@ impl<'a> Simulation<'a> {
             |i: &&Instance| self.plan.follower.is_none() || i.config.application_id == self.plan.config.application_id;
         let disks = self.instances.iter().filter(is_checked).map(|i| (i.index, &i.disk));
         let (records, rows) = self.checker.finish(&self.plan, disks, self.compacted)?;
-        let (misfits, changes) = (self.record_totals(rows), self.checker.changelog_records()?);
-        lock(&self.world).happened.insert("record in a changelog", changes);
+        let misfits = self.record_totals(rows);
         // A promoted standby replica should never reread its changelog. The exception is a run that has cleaned the
         // logs: if retention deletes records that are being restored, restoration starts again from the beginning.
         if misfits > 0 && !self.compacted {

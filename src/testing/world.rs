@@ -346,6 +346,11 @@ impl Trace {
         }
     }
 
+    /// Adds data to the fingerprint, without a line.
+    pub(super) fn absorb(&mut self, data: impl std::hash::Hash) {
+        self.fingerprint = crate::runtime::hash((self.fingerprint, data));
+    }
+
     fn add(&mut self, now_us: u64, actor: &str, what: &str, detail: impl FnOnce() -> String) {
         self.lines += 1;
         if let Some(text) = &mut self.text {

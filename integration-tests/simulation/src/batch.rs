@@ -38,6 +38,8 @@ pub struct Totals {
     pub checked: BTreeMap<Invariant, u64>,
     /// The total number of simulator steps, including delivered messages.
     pub steps: u64,
+    /// The sum of the fingerprints of all runs. A change that keeps the behaviour keeps it.
+    pub digest: u64,
     /// Simulated time, in milliseconds.
     pub virtual_ms: u64,
     /// The simulated times from the end of the faults until all input was processed, in milliseconds.
@@ -62,12 +64,13 @@ pub fn run_seed(scenario: &Scenario, seed: u64, tally: &mut Totals) -> Result<Re
     let (happened, outcome) = match scenario.simulator.run(seed) {
         Ok(run) => {
             tally.steps += run.steps();
+            tally.digest = tally.digest.wrapping_add(run.fingerprint());
             tally.virtual_ms += run.virtual_ms();
             tally.recoveries_ms.push(run.recovery_ms());
             let report = check(&history(&scenario.about, run.observed(), &BTreeMap::new()));
             let outcome = report
                 .verdict()
-                .and_then(|_| planned::check_cost(scenario, &run))
+                .and_then(|_| planned::check_scenario(scenario, &run))
                 .inspect(|is_planned| {
                     *tally.happened.entry("only planned events").or_default() += u64::from(*is_planned)
                 })
@@ -151,6 +154,7 @@ impl Totals {
 
     fn add_run(&mut self, run: &Run, compared: u64) {
         self.steps += run.steps();
+        self.digest = self.digest.wrapping_add(run.fingerprint());
         self.virtual_ms += run.virtual_ms();
         self.compared += compared;
         merge_counts(&mut self.happened, run.happened().clone());
@@ -207,6 +211,7 @@ impl Totals {
         self.runs += other.runs;
         self.compared += other.compared;
         self.steps += other.steps;
+        self.digest = self.digest.wrapping_add(other.digest);
         self.virtual_ms += other.virtual_ms;
         self.recoveries_ms.extend(other.recoveries_ms);
         self.failures.extend(other.failures);

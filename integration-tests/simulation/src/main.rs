@@ -300,6 +300,7 @@ fn report(tally: &Totals, seconds: f64) {
         tally.virtual_ms as f64 / 3_600_000.0,
         tally.compared
     );
+    println!("digest: {:016x}", tally.digest);
     if !tally.recoveries_ms.is_empty() {
         let (median, longest) = tally.recovery_ms();
         println!("recovery after the last fault: median {median} ms, longest {longest} ms of simulated time");

@@ -19,7 +19,9 @@ fn revealing_faults(mutant: Mutant) -> Option<Faults> {
     let none = Faults::none();
     Some(match mutant {
         // The bug skips the commit at shutdown, so work is repeated. Other faults repeat work too, which would hide it.
-        Mutant::NoLastCommit => Faults { restarts: true, ..none },
+        Mutant::NoLastCommit => crate::planned::faults(),
+        // Other faults abort commits too.
+        Mutant::NewGenerationAborts => crate::planned::faults(),
         // This bug needs records that have been fetched but not processed.
         Mutant::LastBatchDropped => Faults {
             restarts: true,

@@ -1,6 +1,7 @@
 //! The random number generator for test input. Tests rely on specific seeds, so its output must never change.
 
 /// A linear congruential generator with the multiplier of Knuth's MMIX.
+#[derive(Clone)]
 pub struct Lcg {
     state: u64,
     increment: u64,

@@ -28,6 +28,7 @@ pub struct Scenario {
 }
 
 /// A random number generator for choosing settings. It is independent of the generator that the simulator uses.
+#[derive(Clone)]
 pub(super) struct SeedRng {
     numbers: Lcg,
     /// If a test depends on the topology that this seed draws, the number of operators that it chooses from.
@@ -176,10 +177,7 @@ fn has_admin_changes(seed: u64) -> bool {
 /// One seed in ten has only planned events.
 fn faults(seed: u64, tolerates_zombies: bool) -> Faults {
     match seed % CLASSIC_SEEDS % 10 {
-        8 => Faults {
-            restarts: true,
-            ..Faults::none()
-        },
+        8 => crate::planned::faults(),
         _ if tolerates_zombies => Faults::all(),
         _ => faults_without_zombies(),
     }

@@ -29,6 +29,7 @@ use crate::{
 
 const GLOBAL_TASK: &str = "global";
 
+type Logs = BTreeMap<TopicPartition, Vec<SeenRecord>>;
 type Changelogs = BTreeMap<TopicPartition, Vec<ChangelogEntry>>;
 
 pub(super) struct ChangelogEntry {
@@ -51,9 +52,10 @@ impl Checker {
             return Err(format!("after the last instance had stopped, {left}"));
         }
         self.check_no_open_transactions()?;
-        let records = self.check_visible_records(plan, compacted)?;
+        let logs = self.read_logs()?;
+        let records = self.check_visible_records(plan, &logs, compacted)?;
         let mut rows = 0;
-        let changelogs = self.changelogs(plan)?;
+        let changelogs = self.changelogs(plan, logs)?;
         // Disks keep the tasks of earlier versions. Check the disks only if each task ID always had the same stores.
         let has_same_stores = |earlier: &Topology| {
             earlier.subtopologies().len() <= plan.topology.subtopologies().len()
@@ -65,19 +67,25 @@ impl Checker {
         Ok((records, rows))
     }
 
-    pub(in crate::testing) fn changelog_records(&mut self) -> CheckResult<u64> {
-        let mut records = 0;
-        for topic in self
-            .cluster
-            .topics()
-            .iter()
-            .filter(|topic| topic.ends_with("-changelog"))
-        {
-            for partition in self.partitions(topic)? {
-                records += super::read(&self.cluster, &partition, Isolation::ReadCommitted, 0)?.len() as u64;
+    /// Reads the committed records of all partitions, counts those of changelogs, and adds all to the fingerprint.
+    fn read_logs(&mut self) -> CheckResult<Logs> {
+        let mut logs = Logs::new();
+        for topic in self.cluster.topics() {
+            for partition in self.partitions(&topic)? {
+                let log = read(&self.cluster, &partition, Isolation::ReadCommitted, 0)?;
+                let mut world = lock(&self.world);
+                for record in &log {
+                    world
+                        .trace
+                        .absorb((record.offset, record.timestamp, &record.key, &record.value));
+                }
+                if topic.ends_with("-changelog") {
+                    *world.happened.entry("record in a changelog").or_default() += log.len() as u64;
+                }
+                logs.insert(partition, log);
             }
         }
-        Ok(records)
+        Ok(logs)
     }
 
     fn check_no_open_transactions(&mut self) -> CheckResult {
@@ -109,17 +117,17 @@ impl Checker {
         Ok(())
     }
 
-    fn check_visible_records(&self, plan: &Plan, compacted: bool) -> CheckResult<Records> {
+    fn check_visible_records(&self, plan: &Plan, logs: &Logs, compacted: bool) -> CheckResult<Records> {
         let mut records = BTreeMap::new();
         for watched in &self.watched {
             let mut of_topic = Vec::new();
             for (partition, seen) in (0..).zip(&watched.seen) {
                 let topic_partition = partition_of(&watched.topic, partition);
-                let found = read(&self.cluster, &topic_partition, Isolation::ReadCommitted, 0)?;
+                let found = logs.get(&topic_partition).map_or(&[][..], Vec::as_slice);
                 let may_expire = plan.expiring.iter().any(|topic| **topic == *watched.topic);
                 let (has_gaps, mut rest) = (compacted && watched.topic.ends_with("-changelog"), seen.iter());
-                let is_intact = found == *seen
-                    || (may_expire && seen.ends_with(&found))
+                let is_intact = found == seen
+                    || (may_expire && seen.ends_with(found))
                     || (has_gaps && found.iter().all(|kept| rest.any(|record| record == kept)));
                 if !is_intact {
                     return Err(format!(
@@ -127,7 +135,7 @@ impl Checker {
                         watched.topic
                     ));
                 }
-                self.observe_committed(&topic_partition, &found)?;
+                self.observe_committed(&topic_partition, found)?;
                 of_topic.extend_from_slice(seen);
             }
             records.insert(watched.topic.clone(), of_topic);
@@ -203,13 +211,13 @@ impl Checker {
         Ok(compared)
     }
 
-    /// Reads the changelogs of all comparable stores, including those that no instance holds any more.
-    fn changelogs(&mut self, plan: &Plan) -> CheckResult<Changelogs> {
+    /// Returns the changelogs of all comparable stores, including those that no instance holds any more.
+    fn changelogs(&mut self, plan: &Plan, mut logs: Logs) -> CheckResult<Changelogs> {
         let mut changelogs = Changelogs::new();
         let stores = plan.topology.subtopologies().iter().flat_map(|s| &s.stores);
         for (store, changelog) in stores.filter_map(|store| Some((store, comparable_changelog(store)?))) {
             for topic_partition in self.partitions(&changelog.full_name(&self.application_id))? {
-                let log = self.changelog(&topic_partition)?;
+                let log = self.with_writers(&topic_partition, logs.remove(&topic_partition).unwrap_or_default())?;
                 self.observe_changes(&store.spec.name, &log);
                 changelogs.insert(topic_partition, log);
             }
@@ -217,10 +225,9 @@ impl Checker {
         Ok(changelogs)
     }
 
-    fn changelog(&self, topic_partition: &TopicPartition) -> CheckResult<Vec<ChangelogEntry>> {
+    fn with_writers(&self, topic_partition: &TopicPartition, log: Vec<SeenRecord>) -> CheckResult<Vec<ChangelogEntry>> {
         let writers = self.cluster.writers(topic_partition).map_err(error_text)?;
-        let log = read(&self.cluster, topic_partition, Isolation::ReadCommitted, 0)?.into_iter();
-        let written = log.map(|record| {
+        let written = log.into_iter().map(|record| {
             let (writer, _) = writer_of(&writers, record.offset);
             ChangelogEntry { record, writer }
         });

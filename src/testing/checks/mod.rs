@@ -212,6 +212,7 @@ impl Checker {
             if before == Some(committed.offset) && self.evaluated.get(&committed.partition).is_some_and(is_same) {
                 continue;
             }
+            lock(&self.world).trace.absorb((committed.offset, &committed.metadata));
             self.highest_timestamp = self.highest_timestamp.max(time_seen(&committed.metadata).unwrap_or(-1));
             let due = (committed.offset, next_due_time(&committed.metadata).unwrap_or(i64::MAX));
             let known = self.due.entry(committed.partition.clone()).or_insert(due);

@@ -15,6 +15,8 @@ use super::ingress;
 use super::model::{self, Results};
 use super::plan::{APPLICATION, Contract, Op, Plan, source_topic};
 use super::sorted::{self, Sorting};
+use super::{Mode, RECORDED_EXACT_SEEDS, RECORDED_PER_MODE};
+use crate::planned;
 
 /// The wall clock at the start of a simulation. All windows are aligned with it.
 pub(super) const NOW_MS: i64 = 1_700_000_000_000;
@@ -23,6 +25,11 @@ pub(super) const BACKLOG_ORIGIN_MS: i64 = NOW_MS - HOUR_MS;
 pub(super) const PAST_ORIGIN_MS: i64 = NOW_MS - 2 * HOUR_MS;
 /// A final wait that is long enough for the results of timers and closed windows to pass all repartition topics.
 const LONG_WAIT: Duration = Duration::from_secs(8);
+
+/// How long instances restart in a run with only planned events.
+const PLANNED_PERIOD: Duration = Duration::from_secs(10);
+/// The numbers of instances and standby replicas.
+const GROUPS: [(usize, usize); 7] = [(1, 0), (1, 0), (1, 0), (2, 0), (2, 0), (2, 1), (3, 0)];
 
 /// The time at which the input is written to the source topics.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -60,7 +67,12 @@ impl Case<'_> {
         } else {
             BACKLOG_ORIGIN_MS
         };
-        let simulator = adjust(self.simulator(&mut draw, origin)?);
+        let instances = pick(&mut draw.clone(), &GROUPS).0;
+        let mut simulator = self.simulator(&mut draw, origin)?;
+        if self.is_planned() {
+            simulator = simulator.faults(planned::faults()).lasting(PLANNED_PERIOD);
+        }
+        let simulator = adjust(simulator);
         let attempt = |wait: Duration| {
             let (simulator, seed) = (simulator.clone().settling(wait), self.seed ^ self.arrival as u64);
             self.plan.effects.take();
@@ -75,7 +87,8 @@ impl Case<'_> {
                     failure.violation().to_owned(),
                 )
             })?;
-            match sorted::check(self.plan, (&run, origin), || self.compare(&run, origin)) {
+            let outcome = sorted::check(self.plan, (&run, origin), || self.compare(&run, origin));
+            match outcome.and_then(|compared| self.check_cost(&run, instances).map(|()| compared)) {
                 Ok(compared) => Ok((run, compared)),
                 Err(difference) => Err((run.trace().unwrap_or_default().to_owned(), difference)),
             }
@@ -101,6 +114,20 @@ impl Case<'_> {
                 None => Err(format!("{trace}{:?}: {violation}", self.arrival)),
             },
         )
+    }
+
+    /// One exact topology in ten has only planned events.
+    fn is_planned(&self) -> bool {
+        let is_new = |mode: Mode| mode == Mode::Exact && self.seed - mode.first_seed() >= RECORDED_PER_MODE;
+        self.seed % 10 == 8 && Mode::of(self.seed).is_some_and(is_new) && !RECORDED_EXACT_SEEDS.contains(&self.seed)
+    }
+
+    fn check_cost(&self, run: &Run, instances: usize) -> Result<(), String> {
+        if self.is_planned() {
+            planned::check_aborts(run)?;
+            planned::check_restoration(run, instances)?;
+        }
+        Ok(())
     }
 
     fn versions(&self) -> Vec<Plan> {
@@ -160,7 +187,7 @@ impl Case<'_> {
 
     pub(super) fn simulator(&self, draw: &mut SeedRng, origin: i64) -> Result<Simulator, String> {
         let plan = self.plan;
-        let (instances, standbys) = pick(draw, &[(1, 0), (1, 0), (1, 0), (2, 0), (2, 0), (2, 1), (3, 0)]);
+        let (instances, standbys) = pick(draw, &GROUPS);
         let protocol = pick(draw, &[GroupProtocol::Streams, GroupProtocol::Classic]);
         // With a warm start, faults must continue while the history loads and until the live topic is being read.
         let faults_end_ms = pick(draw, &[400, 800, 1_500]) * if plan.warm_start.is_some() { 8 } else { 1 };

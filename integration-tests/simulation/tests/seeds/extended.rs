@@ -47,7 +47,7 @@ fn lost_heartbeat_responses_leave_no_task_unassigned() {
         losses: true,
         ..Faults::none()
     };
-    assert_survives(&counting().faults(faults), "answer of a heartbeat lost", 10);
+    assert_survives(&counting().faults(faults), "response to a heartbeat lost", 10);
 }
 
 /// A heartbeat may reach the coordinator after the member has stopped waiting. The assignment in its response is then

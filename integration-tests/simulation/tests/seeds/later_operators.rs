@@ -39,6 +39,16 @@ fn deduplicate_finds_an_id_under_any_key() {
     assert_eq!(failures("deduplicate across keys", Mode::Exact, 3), [""; 0]);
 }
 
+#[test]
+fn planned_restarts_cost_an_exact_topology_no_abort_and_no_restoration() {
+    for seed in (350..390)
+        .map(|n| Mode::Exact.first_seed() + n)
+        .filter(|seed| seed % 10 == 8)
+    {
+        assert_eq!(Combination::of(seed).unwrap().run(false).err(), None, "seed {seed}");
+    }
+}
+
 mod extended {
     use super::*;
 

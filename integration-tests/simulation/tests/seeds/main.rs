@@ -401,7 +401,7 @@ fn a_sorted_source_that_restarts_in_a_promotion_takes_no_record_after_its_seal()
 #[test]
 fn a_start_that_is_cut_off_continues_when_the_faults_end() {
     let tally = run_without_failure(4_269_197_503_281..4_269_197_503_282);
-    assert!(tally.happened.contains_key("administration without answer"));
+    assert!(tally.happened.contains_key("admin request without response"));
 }
 
 #[test]
