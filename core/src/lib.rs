@@ -12,6 +12,7 @@ mod commit;
 pub mod error;
 mod membership;
 mod mutants;
+mod progress;
 #[cfg(test)]
 #[path = "../../tests/corpus/replay.rs"]
 mod replay;
@@ -42,6 +43,9 @@ pub mod internal {
     }
     pub mod mutants {
         pub use crate::mutants::*;
+    }
+    pub mod progress {
+        pub use crate::progress::*;
     }
     pub mod restore {
         pub use crate::restore::*;

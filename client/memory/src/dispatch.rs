@@ -1,5 +1,5 @@
 //! [`MemoryCluster`], the handle through which every request reaches the broker state.
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError};
 
 use millstream_cluster::{ErrorClass, OffsetToCommit, Result, TopicInfo, TopicPartition};
 
@@ -23,7 +23,7 @@ millstream_record::opaque_debug!(MemoryCluster);
 
 struct Shared {
     /// The cluster ID, which is generated on first use.
-    id: OnceLock<String>,
+    id: String,
     broker: Mutex<Broker>,
     clock: Arc<dyn Clock>,
 }
@@ -52,13 +52,15 @@ impl MemoryCluster {
         Self::with_topic_ids_after(uuid::Uuid::new_v4().as_u64_pair().1 >> 1, config, clock)
     }
 
-    /// Creates a cluster with reproducible topic IDs, for simulations.
+    /// Creates a cluster with reproducible cluster and topic IDs, for simulations.
     #[doc(hidden)]
     pub fn with_topic_ids_after(last_id: u64, config: MemoryClusterConfig, clock: Arc<dyn Clock>) -> Self {
         let broker = Mutex::new(Broker::new(config, last_id, clock.now_ms()));
         MemoryCluster {
             shared: Arc::new(Shared {
-                id: OnceLock::new(),
+                id: uuid::Builder::from_random_bytes(u128::from(last_id).to_le_bytes())
+                    .into_uuid()
+                    .to_string(),
                 broker,
                 clock,
             }),
@@ -77,7 +79,7 @@ impl MemoryCluster {
 
     /// Returns the unique cluster ID.
     pub(crate) fn id(&self) -> &str {
-        self.shared.id.get_or_init(|| uuid::Uuid::new_v4().to_string())
+        &self.shared.id
     }
 
     pub(crate) fn network(&self) -> Option<&dyn Network> {

@@ -40,5 +40,5 @@ pub use output::{
     ChangelogWriter, KnownCounts, KnownRules, Output, ProducerFactory, RulesLookup, Sticky, TaskCollector,
     partition_of, retention_tombstone_key,
 };
+pub use running::{Advanced, Phase, Progress, Task, TaskParts, TaskStart, with_rejected_timestamp};
 pub use running::{Blocked, waits};
-pub use running::{Phase, Task, TaskParts, with_rejected_timestamp};

@@ -13,61 +13,13 @@ use crate::{
     clock::Now,
     cluster::{TaskId, TopicPartition, internal::Waker},
     dsl::internal::{IntoOrdered, Stamp},
-    error::Result,
     task::{
-        Task,
-        order::{Horizon, IdleCheck, MarkerTargets, Promise, ReportedPromises},
+        Advanced, Task,
+        order::{Horizons, MarkerTargets, Promise, ReportedPromises},
     },
 };
 
 const MAX_FUTURE_TIMES: usize = 4_096;
-
-/// The current horizons. Each source partition is covered by exactly one of them.
-#[derive(Default)]
-pub(in crate::runtime) struct Horizons {
-    pub(super) common: Horizon,
-    /// One horizon for each topic that is sorted, that a source connector writes, or that is read without ordering.
-    pub(super) by_topic: Vec<Horizon>,
-    pub(super) check: IdleCheck,
-    /// The same for the tasks without ordering.
-    pub(super) unordered_check: IdleCheck,
-    /// See [`MaxDelay::is_short`](super::max_delay::MaxDelay::is_short).
-    pub(in crate::runtime) has_short_delay: bool,
-}
-
-impl Horizons {
-    /// See [`Task::follow`].
-    pub(in crate::runtime) fn apply(
-        &self,
-        task: &mut Task,
-        shared: &SharedHorizon,
-        buffer: usize,
-        now: Now,
-    ) -> Result<bool> {
-        if task.check_idleness(&self.check, now.elapsed) {
-            shared.request_lookup(self.has_short_delay);
-        }
-        let mut is_ready = false;
-        for horizon in &self.by_topic {
-            if task.partitions().any(|partition| horizon.ends.contains_key(partition)) {
-                is_ready |= task.follow(horizon, buffer, now)?;
-            }
-        }
-        Ok(task.follow(&self.common, buffer, now)? || is_ready)
-    }
-
-    /// Returns the time up to which a task has done all its work.
-    pub(in crate::runtime) fn completed_ms(&self, task: &mut Task, shared: &SharedHorizon, now: Now) -> Option<i64> {
-        let completion = task.completion(&self.by_topic, &self.unordered_check, now)?;
-        if let Some(input) = task.partitions().next().filter(|_| completion.unordered_ms >= 0) {
-            shared.observe_unordered_time(&input.topic, completion.unordered_ms);
-        }
-        if completion.needs_lookup {
-            shared.request_lookup(false);
-        }
-        Some(completion.time_ms)
-    }
-}
 
 /// What the progress topic means for the tasks. The default is right for an instance that does not use it.
 #[derive(Clone, Default)]
@@ -195,6 +147,21 @@ impl SharedHorizon {
             .into_map()
     }
 
+    /// Takes up the times that a task has seen, and its requests for end offsets.
+    pub(in crate::runtime) fn observe(&self, task: &Task, advanced: &Advanced, has_short_delay: bool, now: Now) {
+        let needs_lookup = advanced.needs_lookup || advanced.completion.is_some_and(|own| own.needs_lookup);
+        if needs_lookup && !self.needs_lookup.swap(true, SeqCst) && advanced.needs_lookup && has_short_delay {
+            self.tracker.wake();
+        }
+        let unordered_ms = advanced.completion.map(|own| own.unordered_ms).filter(|ms| *ms >= 0);
+        if let Some((time, input)) = unordered_ms.zip(task.partitions().next()) {
+            self.observe_unordered_time(&input.topic, time);
+        }
+        for seen in advanced.newly_seen_ms.into_iter().chain(advanced.announced_ms) {
+            self.observe_time(seen, now.wall_ms);
+        }
+    }
+
     pub(super) fn observe_unordered_time(&self, topic: &Arc<str>, time: i64) {
         let mut times = self.unordered_ms.lock().unwrap_or_else(PoisonError::into_inner);
         let known = times.entry(topic.clone()).or_insert(time);
@@ -282,12 +249,6 @@ impl SharedHorizon {
     pub(super) fn poll_time_after(&self, known_ms: i64) -> bool {
         self.is_awaited.store(true, SeqCst);
         self.max_seen_ms() > known_ms
-    }
-
-    fn request_lookup(&self, is_urgent: bool) {
-        if !self.needs_lookup.swap(true, SeqCst) && is_urgent {
-            self.tracker.wake();
-        }
     }
 
     pub(super) fn take_lookup_request(&self) -> bool {

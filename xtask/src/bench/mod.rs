@@ -96,9 +96,7 @@ pub(crate) fn run(options: &Options) -> Result {
         Some(Benchmark::Consume(forwarded)) => with_kafka_streams("compare", Some("consume"), forwarded),
         Some(Benchmark::Drill(ForwardedArguments { arguments })) => {
             prerequisites::ensure(WITH_KAFKA_STREAMS)?;
-            // It counts and waits, and the brokers take most of the CPU, so the build of the tests is fast enough.
-            let build = Build::of(workspace::test_build("build", &[]).args(["--bin=drill", "--examples"]))?;
-            run::run(build.binary("drill")?.args(arguments))
+            run::run(run::program_for_tests("drill")?.args(arguments))
         }
         Some(Benchmark::Exact(ForwardedArguments { arguments })) => {
             prerequisites::ensure(&[Need::Compiler, Need::Make, Need::Libclang, Need::Java, Need::Maven])?;

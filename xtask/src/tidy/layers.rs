@@ -1,4 +1,4 @@
-//! The rule that modules of a crate use each other in one direction, and that the parts of a task share no fields.
+//! The rules that modules use each other in one direction, and that the parts of a task and the stages of a source share no fields.
 use super::Finding;
 use super::files::File;
 use super::lexer::code_of;
@@ -6,14 +6,18 @@ use super::sources::has_word;
 
 /// Each entry is a source directory and its modules, from the highest layer to the lowest. A module may use only the
 /// modules that are listed after it.
-const LAYER_ORDERS: [(&str, &str); 7] = [
+const LAYER_ORDERS: [(&str, &str); 8] = [
     (
         "core/src/",
-        "restore commit task membership assignor error clock mutants",
+        "restore commit progress task membership assignor error clock mutants",
     ),
     (
         "core/src/task/",
         "running time committed input output operators format failure test_batch",
+    ),
+    (
+        "core/src/task/input/order/",
+        "replay completion task lane input source merge queue milestone messages blocked",
     ),
     (
         "dsl/src/",
@@ -50,8 +54,13 @@ const TASK_PARTS: [&str; 4] = [
     "core/src/task/output/",
 ];
 
+/// Each entry of this directory is a stage, whose fields are private to it. It names no other stage, and none of `OWNERS`.
+const STAGES: &str = "core/src/task/input/order/source/stages/";
+const OWNERS: [&str; 4] = ["Input", "Inputs", "InputOrder", "OrderedSource"];
+
 pub(crate) fn check(files: &[File]) -> Vec<Finding> {
     let mut findings: Vec<Finding> = files.iter().flat_map(shared_fields).collect();
+    findings.extend(files.iter().flat_map(|file| check_stage(file, files)));
     for (root, order) in LAYER_ORDERS {
         let is_root = |file: &&File| matches!(file.path.strip_prefix(root), Some("lib.rs" | "mod.rs"));
         let lib = files.iter().find(is_root);
@@ -75,6 +84,44 @@ fn shared_fields(file: &File) -> Vec<Finding> {
             .then(|| format!("{path}:{number}: the field `{field}` must be private to its part of the task"))
     });
     shared.collect()
+}
+
+fn stage_of(file: &File) -> Option<&str> {
+    file.path.strip_prefix(STAGES).map(word).filter(|stage| *stage != "mod")
+}
+
+fn check_stage(file: &File, files: &[File]) -> Vec<Finding> {
+    let (Some(stage), path, code) = (stage_of(file), &file.path, code_of(&file.text)) else {
+        return Vec::new();
+    };
+    // Any path to another stage passes their directory.
+    let depth = path.trim_end_matches("/mod.rs").matches('/').count() + 1 - STAGES.matches('/').count();
+    let prefixes = ["stages::".to_owned(), "super::".repeat(depth)];
+    let used = Vec::from_iter(
+        prefixes
+            .iter()
+            .flat_map(|prefix| used_modules(&code, prefix))
+            .map(|(_, name)| name),
+    );
+    let others = files
+        .iter()
+        .filter_map(stage_of)
+        .filter(|other| *other != stage && used.contains(other));
+    let named = others.chain(OWNERS.into_iter().filter(|owner| has_word(&code, owner)));
+    let shared = code.lines().zip(1..).filter_map(|(line, number)| {
+        let (_, rest) = line
+            .trim_start()
+            .strip_prefix("pub")?
+            .split_once(") ")
+            .or(line.split_once("pub "))?;
+        let field = word(rest);
+        (rest.strip_prefix(field)?.starts_with(": "))
+            .then(|| format!("{path}:{number}: the field `{field}` must be private to its stage"))
+    });
+    named
+        .map(|name| format!("{path}:1: the stage `{stage}` must not name `{name}`"))
+        .chain(shared)
+        .collect()
 }
 
 fn check_file(file: &File, root: &str, order: &str, exports: &str) -> Vec<Finding> {
@@ -163,6 +210,7 @@ mod tests {
     fn findings(path: &str, text: &str) -> Vec<Finding> {
         let files = [
             (path, text),
+            ("core/src/task/input/order/source/stages/sorter/mod.rs", ""),
             ("state/src/lib.rs", "\npub use task::live::TaskState;"),
             ("core/src/task/mod.rs", "\npub use running::{Phase, Task};"),
         ];
@@ -235,6 +283,43 @@ mod tests {
             ("format/marks.rs", "    pub(crate) epoch: i64,", 0),
         ] {
             assert_eq!(findings(&format!("core/src/task/{path}"), text).len(), count, "{text}");
+        }
+    }
+
+    #[test]
+    fn the_stages_of_a_source_know_neither_their_owner_nor_each_other() {
+        for (path, text, count) in [
+            ("source/stages/feed/mod.rs", "use super::sorter::Sorter;", 1),
+            (
+                "source/stages/feed/following.rs",
+                "use super::super::sorter::Sorter;",
+                1,
+            ),
+            (
+                "source/stages/scan.rs",
+                "use crate::task::input::order::source::stages::{sorter, scan};",
+                1,
+            ),
+            ("source/stages/scan.rs", "fn f(_: &Input, _: &OrderedSource) {}", 2),
+            (
+                "source/stages/scan.rs",
+                "    pub(super) state: State,\n    pub to: i64,",
+                2,
+            ),
+            (
+                "source/stages/feed/following.rs",
+                "use super::Feed; use crate::task::format::journal::Entry;",
+                0,
+            ),
+            ("source/path.rs", "use super::stages::sorter::Sorter;", 0),
+            ("source/path.rs", "use crate::task::input::order::lane::Lane;", 1),
+            ("merge/mod.rs", "use super::{queue::Queue, task::TaskOrder};", 1),
+        ] {
+            assert_eq!(
+                findings(&format!("core/src/task/input/order/{path}"), text).len(),
+                count,
+                "{text}"
+            );
         }
     }
 

@@ -76,11 +76,9 @@ fn main() -> Result<(), BoxError> {
 fn drill(engine: Engine, arguments: &Arguments) -> Result<(), BoxError> {
     let (mut brokers, dir) = (Brokers::start()?, tempfile::tempdir()?);
     brokers.create_topics(arguments.rows)?;
-    let log = arguments
-        .logs
-        .as_deref()
-        .unwrap_or(dir.path())
-        .join(format!("{engine:?}.log"));
+    let logs = arguments.logs.as_deref().unwrap_or(dir.path());
+    std::fs::create_dir_all(logs)?;
+    let log = logs.join(format!("{engine:?}.log"));
     let mut instances = Instances::new(engine, brokers.bootstrap(), dir.path(), &log)?;
     (0..3).try_for_each(|number| instances.launch(number))?;
     (0..3).try_for_each(|number| instances.until_serving(number))?;

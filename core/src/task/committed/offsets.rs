@@ -81,7 +81,6 @@ impl Committed {
             version: order
                 .map(|order| order.version_marks(input, &ops.graph))
                 .unwrap_or_default(),
-            failed_offsets: input.failed_offsets(),
             move_phase: self.migration_phase,
             ..common.clone()
         };

@@ -1,4 +1,4 @@
-//! The state of a merge (`input/order/merge.rs`) that is stored in offset metadata.
+//! The state of a merge (`input/order/merge/`) that is stored in offset metadata.
 //!
 //! A *merge* processes the records of a repartition topic by *stamp* (their position in time order), not by offset.
 //! Some records after the committed offset may therefore be processed already. The checkpoint identifies those records.

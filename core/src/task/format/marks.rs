@@ -2,17 +2,60 @@
 use super::metadata::OffsetMetadata;
 use crate::dsl::internal::fnv::hash32;
 
+/// The next offset of a followed journal.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum JournalOffset {
+    At(i64),
+    /// Its version is dead, and the follower has continued in the source.
+    Left,
+}
+
 /// How far a source partition has been read through the journal of another version.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Cursor {
-    /// The next offset of the journal, or `i64::MAX` after its last one.
-    pub(crate) next: i64,
-    /// The source records below this offset are not in the journal. -1 until the journal has given a source offset.
-    pub(crate) gap_end: i64,
+    pub(crate) next: JournalOffset,
+    /// The source records below this offset are not in the journal. `None` until the journal has given a source offset.
+    pub(crate) gap_end: Option<i64>,
     /// When the last entry was first written to any journal. Copies keep that time, so that they expire together.
     pub(crate) written_ms: i64,
     /// The last step for which the input has stopped.
     pub(crate) sealed: i64,
+}
+
+/// The fields of a [`Cursor`]. `i64::MAX` stands for [`JournalOffset::Left`], and -1 for `None`.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct StoredCursor([i64; 4]);
+
+impl From<StoredCursor> for Cursor {
+    fn from(StoredCursor([next, gap_end, written_ms, sealed]): StoredCursor) -> Self {
+        Self {
+            next: if next == i64::MAX {
+                JournalOffset::Left
+            } else {
+                JournalOffset::At(next)
+            },
+            gap_end: Some(gap_end).filter(|end| *end >= 0),
+            written_ms,
+            sealed,
+        }
+    }
+}
+
+impl From<Cursor> for StoredCursor {
+    fn from(cursor: Cursor) -> Self {
+        let next = if let JournalOffset::At(next) = cursor.next {
+            next
+        } else {
+            i64::MAX
+        };
+        Self([next, cursor.gap_end.unwrap_or(-1), cursor.written_ms, cursor.sealed])
+    }
+}
+
+impl Default for Cursor {
+    fn default() -> Self {
+        StoredCursor::default().into()
+    }
 }
 
 const COUNT_BITS: u32 = 16;
@@ -56,7 +99,7 @@ pub struct VersionMarks {
     pub journaled: i64,
     /// The generation at which the version began to follow, or zero if this input has no `cursor`.
     pub(crate) epoch: i64,
-    pub(crate) cursor: Cursor,
+    pub(crate) cursor: StoredCursor,
     /// One more than the source offset since which the version has noted its failures, or zero.
     pub(crate) counted: i64,
     /// If a function extracts the event time: one more than the offset of the fetched record with the highest, and that time.
@@ -72,7 +115,7 @@ impl VersionMarks {
 
     /// Whether the committed offset says how much of the source has been processed.
     pub fn has_position(&self) -> bool {
-        self.step > 0 && self.cursor.gap_end >= 0
+        self.step > 0 && Cursor::from(self.cursor).gap_end.is_some()
     }
 
     /// Whether the input is read through a journal, which may have records that the source has deleted.
@@ -82,6 +125,7 @@ impl VersionMarks {
 
     /// Returns the fields with their stored names.
     pub(crate) fn fields(&mut self) -> [(&'static str, &mut i64); 16] {
+        let [next, gap_end, written_ms, sealed] = &mut self.cursor.0;
         [
             ("#v-step", &mut self.step),
             ("#v-low", &mut self.unwritten_ms),
@@ -91,10 +135,10 @@ impl VersionMarks {
             ("#v-done", &mut self.complete_ms),
             ("#v-kept", &mut self.journaled),
             ("#v-epoch", &mut self.epoch),
-            ("#v-next", &mut self.cursor.next),
-            ("#v-gap", &mut self.cursor.gap_end),
-            ("#v-time", &mut self.cursor.written_ms),
-            ("#v-seal", &mut self.cursor.sealed),
+            ("#v-next", next),
+            ("#v-gap", gap_end),
+            ("#v-time", written_ms),
+            ("#v-seal", sealed),
             ("#v-once", &mut self.counted),
             ("#v-last", &mut self.newest.0),
             ("#v-when", &mut self.newest.1),

@@ -101,7 +101,7 @@ pub struct TaskLogs {
     pub opened: Lineage,
     /// For each source topic of the application, how many of its partitions have ever had a committed offset.
     pub coverage: Vec<LogPosition>,
-    /// The high watermark of each ordered repartition input whose checkpoint must be recovered (`order/recovery.rs`).
+    /// The high watermark of each ordered repartition input whose checkpoint must be recovered (`order/merge/recovery.rs`).
     pub ordered_ends: BTreeMap<TopicPartition, i64>,
     pub has_stores: bool,
     /// Whether the task needs a commit soon, for example because a position was reset and a crash would undo the reset.
@@ -123,7 +123,7 @@ pub enum Resume {
 impl Inputs {
     pub(crate) fn recommit(&mut self, mut should_recommit: impl FnMut(&TopicPartition) -> bool) {
         for input in &mut self.all {
-            input.recommit |= should_recommit(&input.partition);
+            input.buffer.recommit |= should_recommit(&input.buffer.partition);
         }
     }
 
@@ -137,20 +137,20 @@ impl Inputs {
         let Some(input) = self.all.get_mut(index) else {
             return Ok(Resume::Use);
         };
-        let log = input.log;
+        let log = input.buffer.log;
         if fetched_id.is_some() && fetched_id == log.former_id {
             return Ok(Resume::Wait);
         }
         // If the position has no topic ID, a recreated topic looks the same as stale metadata. The task is then
         // reopened, which fetches its committed offsets: brokers delete those offsets only if the topic was deleted.
-        let topic_may_be_new = input.absence.is_some() || LogId::differ(log.opened_id, fetched_id);
-        let may_be_recreated_without_id = log.id.is_none() && topic_may_be_new && input.position.is_some();
+        let topic_may_be_new = input.buffer.absence.is_some() || LogId::differ(log.opened_id, fetched_id);
+        let may_be_recreated_without_id = log.id.is_none() && topic_may_be_new && input.buffer.position.is_some();
         let reopens_if_id_changes = log.kind == SourceKind::Table || log.origin == Origin::Recreated;
         if may_be_recreated_without_id || (reopens_if_id_changes && LogId::differ(log.opened_id, fetched_id)) {
             if !may_be_recreated_without_id {
                 // When the task is reopened, it finds the old ID in the committed offset.
-                input.absence = None;
-                input.recommit = true;
+                input.buffer.absence = None;
+                input.buffer.recommit = true;
             }
             logs.wants_reopening = true;
             return Ok(Resume::Reassign);
@@ -163,10 +163,10 @@ impl Inputs {
             logs.wants_commit = true;
             graph
                 .calls()
-                .restart_log(&input.partition.topic, log.id.map(LogId::bits));
+                .restart_log(&input.buffer.partition.topic, log.id.map(LogId::bits));
         }
         if log.id.is_none() && fetched_id.is_some() {
-            input.log.id = fetched_id;
+            input.buffer.log.id = fetched_id;
             self.recommit(|_| true);
         }
         Ok(Resume::Use)
@@ -175,7 +175,7 @@ impl Inputs {
     /// If the old ID is known, the next fetch decides, because the consumer's report may come from stale metadata.
     pub(crate) fn reported_recreated(&mut self, index: usize, graph: &TaskGraph, logs: &mut TaskLogs) -> Result<()> {
         match self.all.get(index) {
-            Some(input) if input.log.id.is_none() => self.restart_recreated_input(index, None, graph, logs),
+            Some(input) if input.buffer.log.id.is_none() => self.restart_recreated_input(index, None, graph, logs),
             _ => Ok(()),
         }
     }
@@ -188,9 +188,11 @@ impl Inputs {
         logs: &mut TaskLogs,
     ) -> Result<()> {
         let input = &mut self.all[index];
-        input.log.accept_recreation(&input.partition)?;
-        input.log.former_id = std::mem::replace(&mut input.log.id, id);
-        graph.calls().restart_log(&input.partition.topic, id.map(LogId::bits));
+        input.buffer.log.accept_recreation(&input.buffer.partition)?;
+        input.buffer.log.former_id = std::mem::replace(&mut input.buffer.log.id, id);
+        graph
+            .calls()
+            .restart_log(&input.buffer.partition.topic, id.map(LogId::bits));
         input.reposition(0, None, logs);
         self.recommit(|_| true);
         Ok(())
@@ -200,49 +202,53 @@ impl Inputs {
 impl Input {
     pub(crate) fn adopt(&mut self, log: SourceLog) {
         // The age of the committed offset is unknown. Commit it again, so that the broker does not expire it.
-        (self.log, self.recommit) = (log, true);
+        (self.buffer.log, self.buffer.recommit) = (log, true);
         if log.origin == Origin::Recreated {
-            (self.position, self.log.epoch, self.reset) = (None, None, OffsetReset::Earliest);
+            (self.buffer.position, self.buffer.log.epoch, self.reset) = (None, None, OffsetReset::Earliest);
         }
     }
 
     pub(crate) fn update_epoch(&mut self, consumer: &dyn Consumer) {
-        if let Some(position) = self.position.filter(|position| self.log.epoch_at(*position).is_none()) {
-            let epoch = consumer.leader_epoch(&self.partition, position);
-            self.log.epoch = epoch.map(|epoch| (position, epoch));
+        if let Some(position) = self
+            .buffer
+            .position
+            .filter(|position| self.buffer.log.epoch_at(*position).is_none())
+        {
+            let epoch = consumer.leader_epoch(&self.buffer.partition, position);
+            self.buffer.log.epoch = epoch.map(|epoch| (position, epoch));
         }
     }
 
     fn reposition(&mut self, offset: i64, epoch: Option<i32>, logs: &mut TaskLogs) {
-        if Some(offset) <= self.position {
-            self.order.forget_offsets(&self.partition);
+        if Some(offset) <= self.buffer.position {
+            self.order.forget_offsets(&self.buffer.partition);
         }
-        (self.position, self.absence) = (Some(offset), None);
-        (self.log.epoch, self.log.origin) = (epoch.map(|epoch| (offset, epoch)), Origin::Chosen);
+        (self.buffer.position, self.buffer.absence) = (Some(offset), None);
+        (self.buffer.log.epoch, self.buffer.log.origin) = (epoch.map(|epoch| (offset, epoch)), Origin::Chosen);
         logs.wants_commit = true;
     }
 
     pub(crate) fn truncated(&mut self, end: i64, graph: &TaskGraph, logs: &mut TaskLogs) -> Result<()> {
         if self.order.truncate(end) {
             warn_resuming(
-                &self.partition,
+                &self.buffer.partition,
                 "an ordered topic was truncated, and held records may be lost",
                 end,
             );
         }
-        let Some(position) = self.position.filter(|position| *position > end) else {
+        let Some(position) = self.buffer.position.filter(|position| *position > end) else {
             return Ok(());
         };
         let message =
             format!("the log was truncated at offset {end} after it had been processed up to offset {position}");
-        if self.log.policy == Some(OffsetReset::None) {
-            return Err(self.log.resume_error(&self.partition, &message));
+        if self.buffer.log.policy == Some(OffsetReset::None) {
+            return Err(self.buffer.log.resume_error(&self.buffer.partition, &message));
         }
-        warn_resuming(&self.partition, &message, end);
+        warn_resuming(&self.buffer.partition, &message, end);
         // Keep the leader epoch of the old position. It is an upper bound for the epoch of the record before `end`,
         // which is enough to detect a further truncation.
-        let epoch = self.log.epoch_at(position);
-        graph.calls().restart_log(&self.partition.topic, None);
+        let epoch = self.buffer.log.epoch_at(position);
+        graph.calls().restart_log(&self.buffer.partition.topic, None);
         self.reposition(end, epoch, logs);
         Ok(())
     }
@@ -254,15 +260,15 @@ impl Input {
         graph: &TaskGraph,
         logs: &mut TaskLogs,
     ) -> Result<()> {
-        let (Some(position), log) = (self.position, self.log) else {
+        let (Some(position), log) = (self.buffer.position, self.buffer.log) else {
             return Ok(());
         };
         let Some((first, end)) = bounds else {
             let message = format!("offset {position} does not exist (OFFSET_OUT_OF_RANGE)");
             if has_state && log.policy != Some(OffsetReset::Latest) {
-                return Err(log.resume_error(&self.partition, &message));
+                return Err(log.resume_error(&self.buffer.partition, &message));
             }
-            let TopicPartition { topic, partition } = &self.partition;
+            let TopicPartition { topic, partition } = &self.buffer.partition;
             repeats::warn(
                 &format!("{topic}: an offset does not exist (OFFSET_OUT_OF_RANGE); applying the source's reset policy"),
                 format!("partition {partition}, offset {position}"),
@@ -271,7 +277,13 @@ impl Input {
             return Ok(());
         };
         let is_deleted = position < first;
-        if is_deleted && self.feed.cut_over().is_some_and(|time| self.partition_time < time) {
+        if is_deleted
+            && self
+                .order
+                .part()
+                .cut_over()
+                .is_some_and(|time| self.buffer.partition_time < time)
+        {
             // Reopening the task checks whether the warm-start history covers the deleted records.
             logs.wants_reopening = true;
             return Ok(());
@@ -304,11 +316,11 @@ impl Input {
                 true => "; a source with offset_reset(OffsetReset::Earliest) accepts such gaps",
                 false => "",
             };
-            return Err(log.resume_error(&self.partition, &format!("{message}{hint}")));
+            return Err(log.resume_error(&self.buffer.partition, &format!("{message}{hint}")));
         };
-        warn_resuming(&self.partition, &message, next);
+        warn_resuming(&self.buffer.partition, &message, next);
         if next < position {
-            graph.calls().restart_log(&self.partition.topic, None);
+            graph.calls().restart_log(&self.buffer.partition.topic, None);
         }
         self.reposition(next, None, logs);
         Ok(())

@@ -1,14 +1,14 @@
 //! Supports the stream thread in fetching a task's inputs: start offsets, buffer capacity, and missing partitions.
 
-use std::{sync::Arc, time::Duration};
+use std::time::Duration;
 
-use super::{Absence, Input, Inputs, order::buffer_failed};
+use super::{Absence, Input, Inputs, order::Tap};
 use crate::{
     cluster::{
-        StartOffset,
+        StartOffset, TopicPartition,
         internal::{Consumer, RecordBatch},
     },
-    dsl::engine::OffsetReset,
+    dsl::{engine::OffsetReset, internal::TaskGraph},
     error::{Error, ErrorKind, Result},
     task::operators::Operators,
 };
@@ -28,36 +28,35 @@ impl Inputs {
             let message =
                 "the records have the brokers' timestamps, but written_by follows the event time of their application";
             let error = Error::new(ErrorKind::Configuration, message).task(ops.name.clone());
-            return Err(error.at(input.partition.topic.clone(), input.partition.partition).advised(
+            return Err(error.at(input.buffer.partition.topic.clone(), input.buffer.partition.partition).advised(
                 "set message.timestamp.type=CreateTime on the topic and have that application write it again, or remove written_by",
             ));
         }
-        if let Some(limit) = input.limit {
+        if let Some(limit) = input.buffer.limit {
             input.add_records_below(limit, records);
             return Ok(None);
         }
-        if input.is_selective() {
-            return input.select(records, &ops.graph, &ops.name).map(|()| None);
-        }
-        let misplaced = self.placement.check(&ops.graph, input.source, &*records);
-        let received = input.receive(records, &ops.graph);
-        received.map(|()| misplaced).map_err(|e| buffer_failed(e, &ops.name))
+        let is_checked = !input.order.is_selective();
+        let misplaced = is_checked.then(|| self.placement.check(&ops.graph, input.buffer.source, &*records));
+        input.order.receive(&mut input.buffer, records, &ops.graph)?;
+        Ok(misplaced.flatten())
     }
 }
 
 impl Input {
-    pub(crate) fn wants_records(&self, buffer: usize) -> bool {
-        self.has_room(buffer) && !self.has_fetched_to_limit() && !self.feed.is_waiting()
+    pub(crate) fn wants_records(&self, limit: usize) -> bool {
+        self.order.has_room(&self.buffer, limit) && !self.has_fetched_to_limit()
     }
 
     /// Returns the end offset, if the input is being fetched and has processed all records before that offset.
     pub(crate) fn processed_end(&self) -> Option<i64> {
-        self.end
-            .filter(|_| self.buffered() == 0 && self.limit.is_none() && !self.feed.is_waiting())
+        self.buffer
+            .end
+            .filter(|_| self.buffer.is_empty() && self.buffer.limit.is_none() && !self.order.part().is_waiting())
     }
 
-    pub(crate) fn start_offset(&self, task: &Arc<str>) -> Result<StartOffset> {
-        match (self.position, self.reset) {
+    pub(crate) fn start_offset(&self) -> Result<StartOffset> {
+        match (self.buffer.position, self.reset) {
             (Some(position), _) => Ok(StartOffset::At(position)),
             (None, OffsetReset::Earliest) => Ok(StartOffset::Earliest),
             (None, OffsetReset::Latest) => Ok(StartOffset::Latest),
@@ -66,43 +65,70 @@ impl Input {
                 ErrorKind::Configuration,
                 "there is no usable committed offset, and the source's reset policy is OffsetReset::None",
             )
-            .task(task.clone())
-            .at(self.partition.topic.clone(), self.partition.partition)),
+            .task(self.buffer.task.clone())
+            .at(self.buffer.partition.topic.clone(), self.buffer.partition.partition)),
         }
     }
 
-    pub(crate) fn assign(&self, consumer: &mut dyn Consumer, task: &Arc<str>) -> Result<()> {
-        if self.assign_journal(consumer)? {
+    pub(crate) fn assign(&self, consumer: &mut dyn Consumer) -> Result<()> {
+        if self.order.assign_journal(consumer)? {
             return Ok(());
         }
-        consumer.assign(&self.partition, self.start_offset(task)?)?;
-        if let Some(epoch) = self.position.and_then(|position| self.log.epoch_at(position)) {
-            consumer.validate(&self.partition, epoch);
+        consumer.assign(&self.buffer.partition, self.start_offset()?)?;
+        if let Some(epoch) = self
+            .buffer
+            .position
+            .and_then(|position| self.buffer.log.epoch_at(position))
+        {
+            consumer.validate(&self.buffer.partition, epoch);
         }
         Ok(())
     }
 
-    pub(crate) fn add_end(&mut self, position: i64) {
-        match self.is_selective() {
-            true => self.select_end(position),
-            false => self.receive_end(position),
+    /// Fetches for an input that is not ready to read its source partition. Returns `None` for any other, and otherwise
+    /// whether it has made progress.
+    pub(crate) fn fetch_journal(
+        &mut self,
+        graph: &TaskGraph,
+        consumer: &mut dyn Consumer,
+        max: usize,
+        now: Duration,
+    ) -> Result<Option<bool>> {
+        match self
+            .order
+            .fetch_journal((&mut self.buffer, graph), consumer, max, now)?
+        {
+            (Tap::Source, _) => Ok(None),
+            (Tap::Journal | Tap::Waiting, has_records) => Ok(Some(has_records)),
+            (Tap::Switched, _) => {
+                self.clear_buffer();
+                self.assign(consumer).map(|()| Some(true))
+            }
         }
     }
 
+    pub(crate) fn tapped(&self) -> Option<&TopicPartition> {
+        self.order.tapped()
+    }
+
+    pub(crate) fn add_end(&mut self, position: i64) {
+        self.order.receive_end(&mut self.buffer, position);
+    }
+
     pub(crate) fn absence(&self) -> Option<Absence> {
-        self.absence
+        self.buffer.absence
     }
 
     /// Discards the buffer, and returns when the partition first went missing.
     pub(crate) fn mark_absent(&mut self, now: Duration, retry_at: Duration) -> Duration {
         self.clear_buffer();
-        let (since, next_request_at) = (self.absence.map_or(now, |known| known.since), Some(retry_at));
-        self.absence = Some(Absence { since, next_request_at });
+        let (since, next_request_at) = (self.buffer.absence.map_or(now, |known| known.since), Some(retry_at));
+        self.buffer.absence = Some(Absence { since, next_request_at });
         since
     }
 
     pub(crate) fn mark_retried(&mut self) {
-        if let Some(absence) = &mut self.absence {
+        if let Some(absence) = &mut self.buffer.absence {
             absence.next_request_at = None;
         }
     }

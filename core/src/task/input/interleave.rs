@@ -42,25 +42,25 @@ impl Input {
         timeouts: Timeouts,
         now: Duration,
     ) {
-        let processed = self.processed();
+        let processed = self.buffer.processed();
         let read = processed.saturating_sub(std::mem::replace(&mut self.pacing.processed, processed));
-        let is_empty = self.buffered() == 0;
+        let is_empty = self.buffer.is_empty();
         let empty_since = self.pacing.empty_since.filter(|_| is_empty && read == 0).unwrap_or(now);
         let waited = now.saturating_sub(empty_since);
         let has_unread = source.written.as_ref().is_some_and(|written| {
             written.has_unread(
-                self.partition.partition,
+                self.buffer.partition.partition,
                 read,
-                self.partition_time,
+                self.buffer.partition_time,
                 waited > timeouts.written,
             )
         });
         let is_drained = is_empty
-            && (self.lag_is_zero()
-                || self.absence.is_some()
+            && (self.buffer.lag_is_zero()
+                || self.buffer.absence.is_some()
                 || consumer
-                    .end(&self.partition)
-                    .is_some_and(|end| self.position >= Some(end)));
+                    .end(&self.buffer.partition)
+                    .is_some_and(|end| self.buffer.position >= Some(end)));
         let is_expected = is_empty && (!is_drained || (has_unread && source.expects_more));
         self.pacing.empty_since = is_expected.then_some(empty_since);
         self.pacing.is_awaited = is_expected && waited < timeouts.fetch;
@@ -71,12 +71,12 @@ impl Input {
         }
         source.earliest = source
             .earliest
-            .min(self.head_timestamp.unwrap_or(self.earliest_awaited_ms()));
+            .min(self.buffer.head_timestamp().unwrap_or(self.earliest_awaited_ms()));
     }
 
     pub(crate) fn earliest_awaited_ms(&self) -> i64 {
         if self.pacing.is_awaited {
-            self.partition_time
+            self.buffer.partition_time
         } else {
             i64::MAX
         }

@@ -6,18 +6,18 @@ use crate::{cluster::internal::RecordBatch, dsl::engine::RawRecord};
 impl Input {
     /// Applies the committed limit. A source topic has none, and stops at its current position.
     pub(crate) fn start_draining(&mut self) {
-        self.limit = self.metadata().move_limit.or(self.position);
-        if let Some(limit) = self.limit.filter(|limit| self.position >= Some(*limit)) {
-            self.reached_end(limit);
+        self.buffer.limit = self.metadata().move_limit.or(self.buffer.position);
+        if let Some(limit) = self.buffer.limit.filter(|limit| self.buffer.position >= Some(*limit)) {
+            self.buffer.reached_end(limit);
         }
     }
 
     pub(crate) fn has_processed_to_limit(&self) -> bool {
-        self.position >= self.limit
+        self.buffer.position >= self.buffer.limit
     }
 
     pub(crate) fn has_fetched_to_limit(&self) -> bool {
-        self.limit.is_some_and(|limit| self.end >= Some(limit))
+        self.buffer.limit.is_some_and(|limit| self.buffer.end >= Some(limit))
     }
 
     pub(crate) fn add_records_below(&mut self, limit: i64, records: Box<dyn RecordBatch>) {
@@ -25,9 +25,9 @@ impl Input {
             .take_while(|n| records.get(*n).offset < limit)
             .count();
         let is_complete = len < records.len();
-        self.add(Box::new(FirstRecords { records, len }));
+        self.buffer.add(Box::new(FirstRecords { records, len }));
         if is_complete {
-            self.reached_end(limit);
+            self.buffer.reached_end(limit);
         }
     }
 }

@@ -1,9 +1,11 @@
 //! The inputs of a task: a buffer for each partition, and the choice of the next record.
 //!
 //! The next record is the one with the lowest timestamp (`selector.rs`), or in an ordered topology the one with the
-//! lowest stamp (`order`).
+//! lowest stamp (`order`). `deliver.rs` passes it to the operators.
 
+mod buffer;
 mod continuity;
+mod deliver;
 mod fetching;
 mod heads;
 mod interleave;
@@ -18,14 +20,18 @@ mod selector;
 
 use std::{
     ops::{Deref, DerefMut},
+    sync::Arc,
     time::Duration,
 };
 
 pub use continuity::{Origin, Resume, SET_AN_OFFSET, SourceKind, SourceLog, TaskLogs};
 pub use interleave::{BACKLOG_AFTER, SourceProgress, Timeouts};
 pub use partition::InputProgress;
-pub(super) use partition::{Absence, Input};
 pub use placement::Placement;
+pub(super) use {
+    buffer::{Absence, Buffer},
+    partition::Input,
+};
 
 use super::format::CommittedInput;
 use crate::dsl::{engine::TopicRef, internal::TaskGraph};
@@ -37,20 +43,24 @@ pub(crate) struct Inputs {
     placement: Placement,
     order: Option<Box<TaskOrder>>,
     /// Without ordering, the time of the only input, while another application follows it.
-    observed_source: Option<Box<order::Source>>,
+    observed_source: Option<Box<order::Watermark>>,
 }
 
 impl Inputs {
     pub(super) fn new(
         committed: Vec<CommittedInput>,
-        graph: &TaskGraph,
+        (graph, task): (&TaskGraph, &Arc<str>),
         max_idle: Option<Duration>,
         placement: Placement,
     ) -> Self {
         let processors = graph.processor_metadata();
         let open = |i: CommittedInput| {
-            let mut input = Input::new(i.partition, i.source, i.committed, (i.reset, i.since));
-            input.by_pattern = input.topic(graph).is_some_and(TopicRef::is_pattern);
+            let mut input = Input::new(
+                Buffer::new(task.clone(), i.partition, i.source),
+                i.committed,
+                (i.reset, i.since),
+            );
+            input.buffer.by_pattern = input.buffer.topic(graph).is_some_and(TopicRef::is_pattern);
             input.unknown_entries = input.metadata().operators.unknown_entries(&processors);
             input
         };

@@ -1,6 +1,6 @@
 //! The offset of one input during a commit: processed, attempted and committed.
 
-use super::{Input, partition::Feed};
+use super::{Input, order::Part};
 use crate::task::format::{
     LogPosition, MovePhase, TableMarker,
     metadata::{OffsetMetadata, StoredMetadata},
@@ -39,42 +39,46 @@ impl Input {
     /// group has already replaced could still commit it.
     pub(crate) fn processed_to(&self) -> Option<i64> {
         let held = self.order.oldest_sorted_offset();
-        held.or(self.position).or(self.last_valid_position)
+        held.or(self.buffer.position).or(self.last_valid_position)
     }
 
     /// Returns whether the offset has moved or must be recommitted. Brokers reject offsets of a nonexistent topic.
     pub(crate) fn needs_commit(&self) -> bool {
         let has_moved = self.processed_to() != self.committed_offset();
-        self.position.is_some() && (has_moved || (self.recommit && self.absence.is_none() && !self.awaits_topic_id()))
+        self.buffer.position.is_some()
+            && (has_moved || (self.buffer.recommit && self.buffer.absence.is_none() && !self.awaits_topic_id()))
     }
 
     /// Returns whether the committed offset has no topic ID, and no fetch has supplied the ID yet. The offset must not
     /// be recommitted until then: if the topic was recreated meanwhile, the old offset would apply to the new topic.
     fn awaits_topic_id(&self) -> bool {
-        self.log.id.is_none() && self.log.opened_id.is_some() && self.fetched_count == 0 && self.end.is_none()
+        self.buffer.log.id.is_none()
+            && self.buffer.log.opened_id.is_some()
+            && self.buffer.fetched_count == 0
+            && self.buffer.end.is_none()
     }
 
     /// Returns whether a change of the metadata alone may be committed.
     pub(crate) fn may_update_metadata(&self, has_worked: bool) -> bool {
-        self.absence.is_none() && (has_worked || !self.awaits_topic_id())
+        self.buffer.absence.is_none() && (has_worked || !self.awaits_topic_id())
     }
 
     /// Returns whether the offset is a safe place for task-wide metadata. That of a missing topic is not, nor that of
     /// a history topic, which a later version of the application may no longer read.
     pub(crate) fn may_carry_task_metadata(&self) -> bool {
-        self.absence.is_none() && self.feed != Feed::History
+        self.buffer.absence.is_none() && self.order.part() != Part::History
     }
 
     pub(crate) fn log_position(&self) -> Option<LogPosition> {
         Some(LogPosition::new(
-            &self.partition.topic,
-            self.log.id,
+            &self.buffer.partition.topic,
+            self.buffer.log.id,
             self.processed_to()?,
         ))
     }
 
     pub(crate) fn leader_epoch_at(&self, offset: i64) -> Option<i32> {
-        self.log.epoch_at(offset)
+        self.buffer.log.epoch_at(offset)
     }
 
     pub(crate) fn set_table_marker(&mut self, marker: TableMarker) {
@@ -83,10 +87,13 @@ impl Input {
 
     /// Adds the input's own entries to the metadata of its task.
     pub(crate) fn add_to_metadata(&self, metadata: &mut OffsetMetadata) {
-        (metadata.partition_time, metadata.table) = (Some(self.partition_time), self.table);
-        metadata.move_limit = self.limit.filter(|_| metadata.move_phase == Some(MovePhase::Drain));
+        (metadata.partition_time, metadata.table) = (Some(self.buffer.partition_time), self.table);
+        metadata.move_limit = self
+            .buffer
+            .limit
+            .filter(|_| metadata.move_phase == Some(MovePhase::Drain));
         metadata.operators.named.extend_from_slice(&self.unknown_entries);
-        self.order.add_to_metadata(self.position, metadata);
+        self.order.add_to_metadata(self.buffer.position, metadata);
     }
 
     pub(crate) fn attempt_commit(&mut self, offset: i64, metadata: Box<OffsetMetadata>) {
@@ -95,7 +102,7 @@ impl Input {
 
     /// Returns whether the commit in flight has an offset of this input. That meets a request to recommit.
     pub(crate) fn join_commit(&mut self) -> bool {
-        self.recommit &= self.attempted.is_none();
+        self.buffer.recommit &= self.attempted.is_none();
         self.attempted.is_some()
     }
 

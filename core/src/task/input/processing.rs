@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::{Inputs, readiness::Readiness, selector::process_head};
+use super::{Buffer, Inputs, deliver::process_head, readiness::Readiness};
 use crate::{dsl::internal::TaskGraph, error::Result, task::operators::Operators};
 
 impl Inputs {
@@ -17,7 +17,9 @@ impl Inputs {
         let done = match (&mut self.all[..], &mut self.order) {
             ([], _) => 0,
             (inputs, Some(order)) => order.process(inputs, ops, max, should_continue)?,
-            ([input], None) if input.pacing.until.is_none() => self.process_single(ops, max, should_continue)?,
+            ([input], None) if input.pacing.until.is_none() => {
+                Self::process_single(&mut input.buffer, ops, max, should_continue)?
+            }
             _ => return self.process_by_time(ops, max, now, should_continue),
         };
         Ok((done, None))
@@ -25,14 +27,14 @@ impl Inputs {
 
     /// The fast path for a single input, which needs no record selection.
     fn process_single(
-        &mut self,
+        buffer: &mut Buffer,
         ops: &mut Operators,
         max: usize,
         mut should_continue: impl FnMut(&TaskGraph) -> bool,
     ) -> Result<usize> {
         let mut done = 0;
         while done < max {
-            if !process_head(&mut self.all, 0, &ops.graph, &ops.name)? {
+            if !process_head(buffer, &ops.graph)? {
                 break;
             }
             done += 1;
@@ -59,22 +61,22 @@ impl Inputs {
         }
         self.selector.clear();
         for n in 0..self.all.len() {
-            self.selector.offer(&mut self.all, n, &ops.graph, &ops.name)?;
+            self.selector.offer(&mut self.all, n, &ops.graph)?;
         }
         while done < max {
             let Some(n) = self.selector.pop() else { break };
             let until = self.all[n].pacing.until;
-            if until.is_some() && self.all[n].head_timestamp > until {
+            if until.is_some() && self.all[n].buffer.head_timestamp() > until {
                 break;
             }
             ops.dirty = true;
-            done += usize::from(process_head(&mut self.all, n, &ops.graph, &ops.name)?);
-            self.selector.offer(&mut self.all, n, &ops.graph, &ops.name)?;
+            done += usize::from(process_head(&mut self.all[n].buffer, &ops.graph)?);
+            self.selector.offer(&mut self.all, n, &ops.graph)?;
             if !should_continue(&ops.graph) {
                 break;
             }
             // An input is drained, so check again whether the others may continue without it.
-            if self.all.get(n).is_some_and(|i| i.buffered() == 0)
+            if self.all.get(n).is_some_and(|i| i.buffer.is_empty())
                 && (until.is_some() || self.selector.readiness(&mut self.all, now) != Readiness::Ready)
             {
                 break;
@@ -86,7 +88,7 @@ impl Inputs {
     pub(crate) fn next_timestamp(&mut self, ops: &Operators) -> Result<Option<i64>> {
         let mut lowest: Option<i64> = None;
         for input in &mut self.all {
-            if let Some(timestamp) = input.next_timestamp(&ops.graph, &ops.name)? {
+            if let Some(timestamp) = input.order.next_timestamp(&mut input.buffer, &ops.graph)? {
                 lowest = Some(lowest.map_or(timestamp, |lowest| lowest.min(timestamp)));
             }
         }

@@ -20,12 +20,12 @@ pub(super) enum Readiness {
 /// As in Kafka Streams, the task waits `max_idle` for each empty partition in turn. This time also passes while nothing
 /// is buffered, so a new record does not have to wait for partitions that have long been idle.
 pub(super) fn readiness(inputs: &mut [Input], max_idle: Option<Duration>, now: Duration) -> Readiness {
-    let has_records = inputs.iter().any(|i| i.buffered() > 0);
+    let has_records = inputs.iter().any(|i| !i.buffer.is_empty());
     if let Some(max_idle) = max_idle {
         for input in inputs {
-            if input.buffered() > 0 {
+            if !input.buffer.is_empty() {
                 input.idle_until = None;
-            } else if !input.lag_is_zero() {
+            } else if !input.buffer.lag_is_zero() {
                 // The lag is positive or unknown, so wait for the fetch.
                 input.idle_until = None;
                 return Readiness::NotReady;
@@ -47,12 +47,12 @@ pub(super) fn readiness(inputs: &mut [Input], max_idle: Option<Duration>, now: D
 impl Input {
     /// Returns whether the input has no records, and no wait for `max_task_idle` is in progress.
     pub(crate) fn awaits_only_fetch(&self, now: Duration) -> bool {
-        self.buffered() == 0 && self.journal.is_none() && self.idle_until.is_none_or(|until| until <= now)
+        self.buffer.is_empty() && !self.order.has_journal() && self.idle_until.is_none_or(|until| until <= now)
     }
 
     /// Returns whether the task waits for this input until `max_task_idle` has passed.
     pub(crate) fn is_awaited(&self, now: Duration) -> bool {
-        self.buffered() == 0 && self.idle_until > Some(now)
+        self.buffer.is_empty() && self.idle_until > Some(now)
     }
 }
 
@@ -62,7 +62,10 @@ mod tests {
     use crate::{
         cluster::TopicPartition,
         dsl::{engine::OffsetReset, internal::SourceIndex},
-        task::test_batch::{TestBatch, TestRecord},
+        task::{
+            input::Buffer,
+            test_batch::{TestBatch, TestRecord},
+        },
     };
 
     fn one_record() -> Box<TestBatch> {
@@ -76,7 +79,11 @@ mod tests {
     fn inputs_for_topics<const N: usize>(topics: [&str; N]) -> [Input; N] {
         topics.map(|topic| {
             let partition = TopicPartition::new(topic, 0);
-            Input::new(partition, SourceIndex(0), None, (OffsetReset::Earliest, None))
+            Input::new(
+                Buffer::new("0_0".into(), partition, SourceIndex(0)),
+                None,
+                (OffsetReset::Earliest, None),
+            )
         })
     }
 
@@ -90,22 +97,22 @@ mod tests {
     #[test]
     fn task_waits_for_an_empty_partition_with_unknown_lag() {
         let mut i = inputs();
-        i[0].add(one_record());
+        i[0].buffer.add(one_record());
         assert_eq!(readiness(&mut i, Some(Duration::ZERO), MS), Readiness::NotReady);
         assert_eq!(
             readiness(&mut i, None, MS),
             Readiness::Ready,
             "unless waiting is switched off"
         );
-        i[1].reached_end(0);
+        i[1].buffer.reached_end(0);
         assert_eq!(readiness(&mut i, Some(Duration::ZERO), MS), Readiness::Ready);
     }
 
     #[test]
     fn task_waits_max_idle_for_an_empty_partition_without_lag() {
         let mut i = inputs();
-        i[0].add(one_record());
-        i[1].reached_end(0);
+        i[0].buffer.add(one_record());
+        i[1].buffer.reached_end(0);
         assert_eq!(readiness(&mut i, Some(5 * MS), MS), Readiness::At(6 * MS));
         assert_eq!(
             readiness(&mut i, Some(5 * MS), 3 * MS),
@@ -113,16 +120,16 @@ mod tests {
             "the wait does not restart"
         );
         assert_eq!(readiness(&mut i, Some(5 * MS), 6 * MS), Readiness::Ready);
-        i[1].add(one_record());
+        i[1].buffer.add(one_record());
         assert_eq!(readiness(&mut i, Some(5 * MS), 7 * MS), Readiness::Ready);
     }
 
     #[test]
     fn task_waits_for_each_empty_partition_in_turn() {
         let mut i = inputs_for_topics(["a", "b", "c"]);
-        i[0].add(one_record());
-        i[1].reached_end(0);
-        i[2].reached_end(0);
+        i[0].buffer.add(one_record());
+        i[1].buffer.reached_end(0);
+        i[2].buffer.reached_end(0);
         let mut readiness_at = |ms: u32| readiness(&mut i, Some(5 * MS), ms * MS);
         assert_eq!(readiness_at(1), Readiness::At(6 * MS));
         assert_eq!(readiness_at(6), Readiness::At(11 * MS));
@@ -132,8 +139,8 @@ mod tests {
     #[test]
     fn task_does_not_wait_for_a_partition_that_is_already_idle() {
         let mut i = inputs();
-        i[0].reached_end(0);
-        i[1].reached_end(0);
+        i[0].buffer.reached_end(0);
+        i[1].buffer.reached_end(0);
         for (ms, expected) in [
             (1, Readiness::At(6 * MS)),
             (6, Readiness::At(11 * MS)),
@@ -141,10 +148,10 @@ mod tests {
         ] {
             assert_eq!(readiness(&mut i, Some(5 * MS), ms * MS), expected);
         }
-        i[0].add(one_record());
+        i[0].buffer.add(one_record());
         assert_eq!(readiness(&mut i, Some(5 * MS), 50 * MS), Readiness::Ready);
         i[0].clear_buffer();
-        i[0].reached_end(1);
+        i[0].buffer.reached_end(1);
         assert_eq!(
             readiness(&mut i, Some(5 * MS), 60 * MS),
             Readiness::At(65 * MS),
@@ -155,12 +162,16 @@ mod tests {
     #[test]
     fn buffered_record_or_idle_wait_keeps_a_task_awake() {
         let (partition, until) = (TopicPartition::new("a", 0), Duration::from_secs(1));
-        let mut input = Input::new(partition, SourceIndex(0), None, (OffsetReset::Earliest, None));
+        let mut input = Input::new(
+            Buffer::new("0_0".into(), partition, SourceIndex(0)),
+            None,
+            (OffsetReset::Earliest, None),
+        );
         assert!(input.awaits_only_fetch(Duration::ZERO));
         input.idle_until = Some(until);
         assert!(!input.awaits_only_fetch(Duration::ZERO));
         assert!(input.awaits_only_fetch(until));
-        input.add(Box::new(TestBatch(vec![TestRecord::default()])));
+        input.buffer.add(Box::new(TestBatch(vec![TestRecord::default()])));
         assert!(!input.awaits_only_fetch(until));
     }
 }

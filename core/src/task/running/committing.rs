@@ -7,7 +7,7 @@ use crate::{
     error::Result,
     state::internal::StoreIndex,
     task::{
-        committed::{ManifestMark, Witnesses, write_error},
+        committed::write_error,
         format::{MovePhase, TableMarker, metadata::OffsetMetadata},
         input::{Input, InputProgress},
     },
@@ -71,7 +71,7 @@ impl Task {
     }
 
     /// Copies the task's progress to topics, where it survives an offset reset: the event time of each operator
-    /// (`time/clocks.rs`), and the checkpoints of ordered inputs (`input/order/recovery.rs`). Returns whether any record was
+    /// (`time/clocks.rs`), and the checkpoints of ordered inputs (`input/order/merge/recovery.rs`). Returns whether any record was
     /// written. Such records need a commit.
     ///
     /// Under exactly-once, call it after flushing the caches, so that the records are in the transaction. Otherwise
@@ -137,12 +137,6 @@ impl Task {
         let wrote = self.committed.add_witnesses(&self.ops) || wrote;
         self.ops.dirty |= wrote;
         Ok(wrote)
-    }
-
-    /// Makes the task commit what is needed to detect that retention has deleted the manifest or changelog records.
-    pub fn keep_evidence(&mut self, manifest: Option<ManifestMark>, witnesses: Vec<Witnesses>) {
-        self.ops.dirty |= manifest.is_some_and(|mark| mark.apply(self.ops.graph.marks()));
-        self.committed.set_witnesses(witnesses, &self.ops);
     }
 
     /// Returns the offsets that the group coordinator has accepted.

@@ -12,23 +12,11 @@ use crate::{
     error::Result,
     task::{
         format::LogId,
-        input::{Absence, Input, InputProgress, Resume, SourceLog, SourceProgress, TaskLogs, Timeouts},
+        input::{Absence, Input, InputProgress, Resume, SourceProgress, Timeouts},
     },
 };
 
 impl Task {
-    /// Applies the log state that was found when the task was opened. `sources` is in input order.
-    pub fn adopt(&mut self, logs: TaskLogs, sources: Vec<SourceLog>) {
-        self.logs = logs;
-        if self.ops.graph.context().starts_serving_requests() {
-            (self.ops.dirty, self.logs.wants_commit) = (true, true);
-            if self.inputs.iter().any(Input::has_been_reset) {
-                self.ops.graph.context().note_reset();
-            }
-        }
-        (self.inputs.iter_mut().zip(sources)).for_each(|(input, log)| input.adopt(log));
-    }
-
     /// Returns the number of input partitions.
     pub fn inputs(&self) -> usize {
         self.inputs.len()
@@ -40,7 +28,7 @@ impl Task {
 
     /// Returns the topic or pattern that the topology declares for an input.
     pub fn source_of(&self, index: usize) -> Option<&TopicRef> {
-        self.inputs.get(index)?.topic(&self.ops.graph)
+        self.inputs.get(index)?.buffer().topic(&self.ops.graph)
     }
 
     /// Returns the progress of each input partition.
@@ -50,9 +38,9 @@ impl Task {
 
     /// Returns whether an input that is still being fetched is known to be more than `offsets` behind its end.
     pub fn lags_by_more_than(&self, offsets: i64, consumer: &dyn Consumer) -> bool {
-        let mut fetching = self.inputs.iter().filter(|input| !input.lag_is_zero());
+        let mut fetching = self.inputs.iter().filter(|input| !input.buffer().lag_is_zero());
         fetching.any(|input| {
-            let bounds = input.position().zip(consumer.end(input.partition()));
+            let bounds = input.buffer().position().zip(consumer.end(input.partition()));
             bounds.is_some_and(|(position, end)| end - position > offsets)
         })
     }
@@ -60,12 +48,12 @@ impl Task {
     /// Returns the offset from which to fetch an input.
     pub fn start_offset(&self, index: usize) -> Result<StartOffset> {
         let input = self.inputs.get(index);
-        input.map_or(Ok(StartOffset::Earliest), |input| input.start_offset(&self.ops.name))
+        input.map_or(Ok(StartOffset::Earliest), Input::start_offset)
     }
 
     /// Assigns an input to the consumer at the task's position.
     pub fn assign(&self, index: usize, consumer: &mut dyn Consumer) -> Result<()> {
-        (self.inputs.get(index)).map_or(Ok(()), |input| input.assign(consumer, &self.ops.name))
+        (self.inputs.get(index)).map_or(Ok(()), |input| input.assign(consumer))
     }
 
     /// Returns the input's partition if its buffer has room for more records.
@@ -153,14 +141,19 @@ impl Task {
         now: Duration,
     ) {
         for input in self.inputs.iter_mut() {
-            input.observe(&mut sources[input.source().0 as usize], consumer, timeouts, now);
+            input.observe(
+                &mut sources[input.buffer().source().0 as usize],
+                consumer,
+                timeouts,
+                now,
+            );
         }
     }
 
     /// For each empty input, lowers `awaited[source index]` to the earliest timestamp that the input may still deliver.
     pub fn note_awaited(&self, sources: &[SourceProgress], awaited: &mut [i64]) {
-        for input in self.inputs.iter().filter(|input| input.buffered() == 0) {
-            let source = input.source().0 as usize;
+        for input in self.inputs.iter().filter(|input| input.buffer().is_empty()) {
+            let source = input.buffer().source().0 as usize;
             awaited[source] = awaited[source]
                 .min(input.earliest_awaited_ms())
                 .min(sources[source].upstream);
@@ -168,13 +161,13 @@ impl Task {
     }
 
     pub fn empty_inputs(&self) -> usize {
-        self.inputs.iter().filter(|input| input.buffered() == 0).count()
+        self.inputs.iter().filter(|input| input.buffer().is_empty()).count()
     }
 
     /// Sets the latest timestamp that [`process`](Self::process) takes from each source.
     pub fn process_until(&mut self, limit: impl Fn(usize) -> i64) {
         for input in self.inputs.iter_mut() {
-            input.process_until(limit(input.source().0 as usize));
+            input.process_until(limit(input.buffer().source().0 as usize));
         }
     }
 }

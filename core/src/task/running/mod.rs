@@ -7,12 +7,17 @@ mod lifecycle;
 mod ordering;
 mod pause;
 mod processing;
+mod starting;
+#[cfg(test)]
+mod tests;
 pub mod waits;
 
 use std::{sync::Arc, time::Duration};
 
 pub use blocked::Blocked;
 pub use lifecycle::Phase;
+pub use ordering::{Advanced, Progress};
+pub use starting::TaskStart;
 
 use super::{
     committed::{Changelogs, Committed, LoggedStore},
@@ -78,7 +83,8 @@ impl Task {
 
     fn with_clocks(parts: TaskParts, clock_log: ClockLog) -> Self {
         let (id, graph, phase) = (parts.id, parts.graph, MovePhase::of_inputs(&parts.inputs));
-        let mut inputs = Inputs::new(parts.inputs, &graph, parts.max_task_idle, parts.placement);
+        let name = task_name(id).into();
+        let mut inputs = Inputs::new(parts.inputs, (&graph, &name), parts.max_task_idle, parts.placement);
         if phase == Some(MovePhase::Drain) {
             inputs.iter_mut().for_each(Input::start_draining);
         }
@@ -97,7 +103,7 @@ impl Task {
             inputs,
             ops: Operators {
                 id,
-                name: task_name(id).into(),
+                name,
                 graph,
                 dirty: false,
             },

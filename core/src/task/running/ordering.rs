@@ -1,130 +1,94 @@
 //! The calls for a task of an ordered topology, with its warm start and its journal. Other tasks ignore them.
 
-use std::{collections::BTreeMap, rc::Rc, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use super::Task;
 use crate::{
     clock::Now,
     cluster::{TopicPartition, internal::Consumer},
-    dsl::{internal::Stamp, topology::Topology},
-    error::{Error, ErrorKind, Result},
-    task::{
-        input::{
-            Input,
-            order::{
-                BlockedTask, ChunkStore, Completion, Horizon, IdleCheck, MarkerTargets, OrderProgress, Promise,
-                ReportedPromises, SendLimit, version::Instruction,
-            },
+    dsl::internal::Stamp,
+    error::Result,
+    task::input::{
+        Input,
+        order::{
+            BlockedTask, Completion, Horizons, MarkerTargets, Promise, ReportedPromises, SendLimit, TaskOrder,
+            version::Instruction,
         },
-        output::TaskCollector,
     },
 };
 
+/// What the thread knows about the rest of the application.
+pub struct Progress<'a> {
+    pub horizons: &'a Horizons,
+    /// The promises from the progress topic.
+    pub reports: Option<&'a BTreeMap<TopicPartition, ReportedPromises>>,
+    /// Set if markers are due. The thread reports [`Task::promises`] to the other partitions.
+    pub markers: Option<&'a MarkerTargets>,
+    /// The size of a full input buffer.
+    pub buffer: usize,
+}
+
+/// What has changed in [`Task::advance`].
+#[derive(Debug, Default)]
+pub struct Advanced {
+    /// Whether a record or due work may have been released.
+    pub is_ready: bool,
+    /// Whether only newer end offsets can show that an ordered source partition is idle.
+    pub needs_lookup: bool,
+    /// How far the task is. That holds for its output once it has committed.
+    pub completion: Option<Completion>,
+    /// The highest time seen, if it has risen. The next commit publishes it.
+    pub newly_seen_ms: Option<i64>,
+    /// With a short delay, the highest time that upstream tasks are known to have seen.
+    pub announced_ms: Option<i64>,
+    /// With a short delay, the lowest time among the promises that could rise before any markers were sent.
+    pub outdated_promise_ms: Option<i64>,
+    pub has_sent_markers: bool,
+}
+
 impl Task {
-    /// Makes the task process its inputs in event-time order, if the topology asks for that.
-    pub fn order_by(
-        &mut self,
-        topology: &Topology,
-        collector: &Rc<TaskCollector>,
-        store: Rc<dyn ChunkStore>,
-        wall_ms: i64,
-    ) {
-        self.compact_offsets = topology.event_time().ordering_slack().is_some();
-        let (task, time) = ((&self.ops, &self.logs), (wall_ms, self.time.is_rewound()));
-        if self.inputs.order_by(task, topology, collector, store, time) {
-            self.time.use_lane_idle_time();
-        }
-    }
-
-    /// Fails if the task would repeat records that it has sorted. Call it after [`order_by`](Self::order_by).
-    pub fn check_sorting(&self) -> Result<()> {
-        let Some(input) = self.inputs.iter().find(|input| input.has_abandoned_records()) else {
-            return Ok(());
-        };
-        let error = Error::new(
-            ErrorKind::TopologyChanged,
-            "sort_within was removed while records wait to be sorted",
-        );
-        Err(error
-            .task(self.ops.name.clone())
-            .at(input.partition().topic.clone(), input.partition().partition)
-            .advised("deploy sort_within(Duration::ZERO) first, and remove it after that version has run"))
-    }
-
-    /// Notes which source partitions are active, before [`follow`](Self::follow). Returns whether only newer end offsets
-    /// can show that one is idle.
-    pub fn check_idleness(&mut self, check: &IdleCheck, now: Duration) -> bool {
-        let mut needs_lookup = false;
-        for input in self.inputs.iter_mut() {
-            needs_lookup |= input.check_idleness(check, now);
-        }
-        needs_lookup
-    }
-
-    /// Makes the source partitions wait for their history. Call it after [`order_by`](Self::order_by). `ends` has the
-    /// high watermarks of the source and history partitions.
-    pub fn start_history(&mut self, topology: &Topology, ends: &BTreeMap<TopicPartition, i64>) {
+    /// Applies the progress of the application to the inputs, and passes on that of the task.
+    pub fn advance(&mut self, progress: &Progress<'_>, consumer: &mut dyn Consumer, now: Now) -> Result<Advanced> {
+        let (horizons, mut advanced) = (progress.horizons, Advanced::default());
+        self.inputs.end_scans(consumer)?;
+        advanced.needs_lookup = self.inputs.check_idleness(&horizons.check, now.elapsed);
         if let Some((order, inputs)) = self.inputs.ordered() {
-            order.start_history(inputs, &mut self.ops, &mut self.logs, topology, ends);
+            advanced.is_ready = progress
+                .reports
+                .is_some_and(|reports| order.apply_reports(inputs, reports));
+            for horizon in horizons.by_topic.iter().map(Some).chain([None]) {
+                if horizon.is_none_or(|own| inputs.iter().any(|input| own.ends.contains_key(input.partition()))) {
+                    let horizon = (horizon.unwrap_or(&horizons.common), progress.buffer);
+                    let on_idle_time = |source, time| self.time.advance_source_time(source, time);
+                    advanced.is_ready |= order.update_promises(inputs, &self.ops, horizon, now, on_idle_time)?;
+                    advanced.is_ready |= order.advance_warm_start(inputs, &mut self.ops, &mut self.logs);
+                }
+            }
         }
-    }
-
-    /// Follows the horizon, and returns whether that released a record. `buffer` is the size of a full input buffer.
-    pub fn follow(&mut self, horizon: &Horizon, buffer: usize, now: Now) -> Result<bool> {
+        advanced.completion = self.inputs.completion(&self.ops.graph, horizons, now);
         let Some((order, inputs)) = self.inputs.ordered() else {
-            return Ok(false);
+            return Ok(advanced);
         };
-        let on_idle_time = |source, time| self.time.advance_source_time(source, time);
-        let is_ready = order.update_promises(inputs, &self.ops, (horizon, buffer), now, on_idle_time)?;
-        Ok(order.advance_warm_start(inputs, &mut self.ops, &mut self.logs) || is_ready)
-    }
-
-    /// Returns how far the task is, after [`follow`](Self::follow). That holds for its output once it has committed.
-    pub fn completion(&mut self, horizons: &[Horizon], check: &IdleCheck, now: Now) -> Option<Completion> {
-        self.inputs.completion(&self.ops.graph, (horizons, check), now)
-    }
-
-    /// Seeks back to the position of each input that has finished reading ahead.
-    pub fn end_scans(&mut self, consumer: &mut dyn Consumer) -> Result<()> {
-        self.inputs.end_scans(consumer, &self.ops.name)
-    }
-
-    /// Returns the highest time seen if it has risen since the last call. The next commit publishes it.
-    pub fn newly_seen(&mut self) -> Option<i64> {
-        let (order, inputs) = self.inputs.ordered()?;
-        order.newly_seen(inputs)
-    }
-
-    /// Returns what has changed since the last call.
-    pub fn take_order_progress(&mut self) -> OrderProgress {
-        (self.inputs.ordered()).map_or_else(OrderProgress::default, |(order, inputs)| order.take_progress(inputs))
+        advanced.newly_seen_ms = order.newly_seen(inputs);
+        if horizons.has_short_delay {
+            advanced.announced_ms = TaskOrder::announced_ms(inputs);
+            advanced.outdated_promise_ms = order.outdated_promise_ms(&self.ops.graph);
+        }
+        if let Some(targets) = progress.markers {
+            advanced.has_sent_markers = order.send_promises(&mut self.ops, targets)?;
+        }
+        Ok(advanced)
     }
 
     /// Returns the number of records since the last call that were later than `max_delay` or `sort_within` allow.
     #[inline]
     pub fn take_late_records(&mut self) -> u64 {
-        (self.inputs.ordered()).map_or(0, |(order, inputs)| order.take_late_records(inputs))
-    }
-
-    /// Returns whether a promise can rise that other tasks may wait for. `seen_ms` is the instance's highest time.
-    pub fn has_awaited_promise(&self, seen_ms: i64) -> bool {
-        (self.inputs.order()).is_some_and(|order| order.has_awaited_promise(&self.ops.graph, seen_ms))
-    }
-
-    /// Sends a marker to `targets` for each promise that has risen, and returns whether any marker was sent. The caller
-    /// reports [`promises`](Self::promises) to the other partitions.
-    pub fn send_promises(&mut self, targets: &MarkerTargets) -> Result<bool> {
-        (self.inputs.order()).map_or(Ok(false), |order| order.send_promises(&mut self.ops, targets))
+        self.inputs.take_late_records()
     }
 
     /// Returns the promises that were sent last, with their topics. They hold once the task has committed.
     pub fn promises(&self) -> impl Iterator<Item = (&Arc<str>, Promise)> {
         self.inputs.order().into_iter().flat_map(|order| order.promises())
-    }
-
-    /// Takes promises from the progress topic, before [`follow`](Self::follow). Returns whether that may have released a record.
-    pub fn apply_reports(&mut self, reports: &BTreeMap<TopicPartition, ReportedPromises>) -> bool {
-        (self.inputs.ordered()).is_some_and(|(order, inputs)| order.apply_reports(inputs, reports))
     }
 
     /// Returns the index of each lane in the order plan, and the stamp below which it has processed everything.
@@ -147,7 +111,7 @@ impl Task {
         }
     }
 
-    /// Makes `send_promises` repeat all promises. A downstream task can miss a marker if the topic was truncated, or if
+    /// Makes `advance` repeat all promises. A downstream task can miss a marker if the topic was truncated, or if
     /// a user has reset its offsets.
     pub fn repeat_markers(&self) {
         if let Some(order) = self.inputs.order() {
@@ -160,23 +124,20 @@ impl Task {
         self.inputs.order()?.describe_blocked(&self.inputs, &self.ops, now)
     }
 
-    /// Applies an instruction, and returns whether it is new. The first call must follow [`start_history`](Self::start_history).
-    pub fn instruct(&mut self, instruction: &Arc<Instruction>) -> bool {
-        (self.inputs.ordered()).is_some_and(|(order, inputs)| order.instruct(inputs, &self.ops, instruction))
+    /// Applies the instruction of a version, and continues with it if the task `may_work`. Returns whether anything has
+    /// changed. Call it after [`advance`](Self::advance).
+    pub fn instruct(&mut self, instruction: &Arc<Instruction>, may_work: bool) -> Result<bool> {
+        let Some((order, inputs)) = self.inputs.ordered() else {
+            return Ok(false);
+        };
+        let is_new = order.instruct(inputs, &self.ops, instruction);
+        let stores = self.committed.stores().iter().map(|store| &store.name);
+        Ok((may_work && order.advance_version(inputs, &mut self.ops, &mut self.logs, stores)?) || is_new)
     }
 
     /// Whether the task has drained, and must do nothing until it knows its next role.
     pub fn is_frozen(&self) -> bool {
         self.inputs.order().is_some_and(|order| order.is_frozen())
-    }
-
-    /// Continues with the current instruction, after [`follow`](Self::follow). Returns whether anything has changed.
-    pub fn advance_version(&mut self) -> Result<bool> {
-        let Some((order, inputs)) = self.inputs.ordered() else {
-            return Ok(false);
-        };
-        let stores = self.committed.stores().iter().map(|store| &store.name);
-        order.advance_version(inputs, &mut self.ops, &mut self.logs, stores)
     }
 
     /// Fetches for an input that reads a journal. Returns `None` for any other, and otherwise whether it has made progress.
@@ -187,7 +148,7 @@ impl Task {
         max: usize,
         now: Duration,
     ) -> Result<Option<bool>> {
-        self.inputs[n].fetch_journal(&self.ops, consumer, max, now)
+        self.inputs[n].fetch_journal(&self.ops.graph, consumer, max, now)
     }
 
     /// Stops reading the journals of another version, before the task is closed.

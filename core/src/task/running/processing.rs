@@ -1,24 +1,12 @@
 //! The work of a task's turn: records, async calls, event time and punctuations.
 
-use std::{rc::Rc, time::Duration};
+use std::time::Duration;
 
 use super::{Blocked, Task};
 use crate::{
     cluster::{TopicPartition, internal::Consumer},
-    dsl::{
-        engine::TopicRef,
-        internal::{
-            SourceIndex, TaskGraph,
-            calls::{CallRuntime, Notify},
-            repeats,
-        },
-    },
+    dsl::internal::TaskGraph,
     error::Result,
-    task::{
-        format::metadata::HeldCount,
-        output::{TaskCollector, TaskOutput},
-        time::held_count,
-    },
 };
 
 impl Task {
@@ -50,23 +38,6 @@ impl Task {
         self.inputs.next_timestamp(&self.ops)
     }
 
-    /// Connects the async operators of a task that was just opened.
-    pub fn start_calls(&mut self, runtime: &CallRuntime, notify: Notify, exactly_once: bool) {
-        self.ops.graph.defer_deletions(!exactly_once);
-        self.ops.graph.calls().connect(runtime, &notify, true);
-        let committed_count = self.inputs.iter().filter_map(|input| input.metadata().work.held).max();
-        if let Some(HeldCount { records, .. }) = committed_count.filter(|_| !self.ops.graph.has_async()) {
-            let task = &*self.ops.name;
-            repeats::warn(
-                "an async operator was removed from this task while it held records; they are not processed here",
-                format!("task {task}, {records} records"),
-            );
-        }
-        // `until_caught_up` reads the committed number of held records. If that number has changed, request a commit
-        // now, because there may be no further input record to trigger a commit.
-        self.ops.dirty |= committed_count != held_count(&self.ops);
-    }
-
     /// Starts calls and forwards their results while `should_continue` returns true. Returns whether any work was done.
     pub fn poll(&mut self, mut should_continue: impl FnMut(&TaskGraph) -> bool) -> Result<bool> {
         if !self.ops.graph.has_async() {
@@ -81,18 +52,6 @@ impl Task {
         Ok(worked)
     }
 
-    /// Applies the event-time settings to a task that was just opened. `is_written` returns whether the application
-    /// writes to a topic.
-    pub fn start_time(&mut self, idle_delay: Option<Duration>, is_written: impl Fn(&TopicRef) -> bool) {
-        self.time.start(&self.inputs, &mut self.ops, idle_delay, is_written);
-    }
-
-    /// Applies `rewind_stream_time` to a task that was just opened, once for each value.
-    pub fn rewind_time(&mut self, to: i64, wall_ms: i64) -> Result<()> {
-        self.time
-            .rewind(&mut self.inputs, &mut self.ops, &mut self.logs, to, wall_ms)
-    }
-
     /// Returns the source partitions whose end offsets could advance the time of the task.
     pub fn ends_wanted(&self, wall_ms: i64) -> Option<Vec<TopicPartition>> {
         self.time.ends_wanted(&self.inputs, &self.ops, wall_ms)
@@ -101,11 +60,6 @@ impl Task {
     /// Stores the high watermarks of the partitions from `ends_wanted`, which were looked up after `wall_ms`.
     pub fn found_ends(&mut self, wall_ms: i64, offsets: Vec<i64>) {
         self.time.found_ends(wall_ms, offsets);
-    }
-
-    /// Records that all records of an ordered source before the time `promise` have been processed.
-    pub fn promise_time(&mut self, source: SourceIndex, promise: i64) {
-        self.time.promise_time(source, promise);
     }
 
     /// Emits due results while `has_time` returns true, and closes all windows of the first `finished` stages.
@@ -121,12 +75,6 @@ impl Task {
             order.on_finishing(&self.ops.graph);
         }
         Ok(())
-    }
-
-    /// Prepares a task that was just opened.
-    pub fn start_timers(&mut self, collector: &Rc<TaskCollector>) {
-        self.ops.graph.deadlines().pace_timers();
-        self.output = TaskOutput::new(collector);
     }
 
     /// Starts the wall-clock timers once the input backlog is processed.

@@ -109,7 +109,7 @@ impl WaitTracker {
     pub fn sample(&mut self, task: &Task, thread: &ThreadSample<'_>) -> Vec<Wait> {
         let (now, mut waits) = (thread.now, Vec::new());
         let mut add = |wait, lasting| waits.push(Wait { lasting, ..wait });
-        let processed: u64 = task.inputs.iter().map(Input::processed).sum();
+        let processed: u64 = task.inputs.iter().map(|input| input.buffer().processed()).sum();
         let activity = processed + thread.commits;
         for (n, input) in task.inputs.iter().enumerate() {
             let offset = open_transaction_offset(task, input, thread).map(i64::cast_unsigned);
@@ -156,7 +156,7 @@ impl WaitTracker {
 
 /// Returns the offset at which an open transaction stops the task from reading an input.
 fn open_transaction_offset(task: &Task, input: &Input, thread: &ThreadSample<'_>) -> Option<i64> {
-    let topic = input.topic(&task.ops.graph);
+    let topic = input.buffer().topic(&task.ops.graph);
     // The task that wrote to the thread's own transaction reports it.
     let is_own = thread.in_transaction && matches!(topic, Some(TopicRef::Internal(_)));
     // Without fetching, the end offset is outdated.
@@ -204,7 +204,7 @@ fn waits_for_commit(task: &Task, thread: &ThreadSample<'_>) -> Vec<Wait> {
         let inputs = task
             .inputs
             .iter()
-            .filter(|input| input.processed() > 0 && input.needs_commit());
+            .filter(|input| input.buffer().processed() > 0 && input.needs_commit());
         waits.extend(inputs.map(|input| Wait::of_input(Cause::Transaction, input)));
     }
     waits

@@ -173,9 +173,9 @@ pub(super) fn restore(graph: &TaskGraph, inputs: &[Input], log: &mut ClockLog) {
     let (mut source_times, mut committed) = (vec![-1; graph.sources().len()], OperatorValues::default());
     for input in inputs {
         committed.merge(&input.metadata().operators);
-        graph.set_stream_time(input.partition_time());
-        if let Some(time) = source_times.get_mut(input.source().0 as usize) {
-            *time = input.partition_time().max(*time);
+        graph.set_stream_time(input.buffer().partition_time());
+        if let Some(time) = source_times.get_mut(input.buffer().source().0 as usize) {
+            *time = input.buffer().partition_time().max(*time);
         }
     }
     let value =

@@ -89,7 +89,7 @@ impl TaskTime {
         self.rewound.is_some()
     }
 
-    /// Stops deriving idle time from end offsets. In an ordered topology, `input/order/promises.rs` supplies the idle time,
+    /// Stops deriving idle time from end offsets. In an ordered topology, `input/order/task/promises.rs` supplies the idle time,
     /// because it also accounts for the other partitions and for work that time triggers.
     pub(super) fn use_lane_idle_time(&mut self) {
         self.external_inputs.clear();
@@ -104,11 +104,11 @@ impl TaskTime {
 
     /// Advances idle time to the time of the end offset lookup, once the task has reached those offsets.
     fn advance_idle_time(&mut self, inputs: &[Input]) {
-        let has_reached = |(n, end): (&usize, &i64)| inputs[*n].position() >= Some(*end);
+        let has_reached = |(n, end): (&usize, &i64)| inputs[*n].buffer().position() >= Some(*end);
         let are_reached = |ends: &mut EndOffsets| self.external_inputs.iter().zip(&ends.offsets).all(has_reached);
         if let Some((ends, delay)) = self.ends.take_if(are_reached).zip(self.delay_ms) {
             for n in self.external_inputs.clone() {
-                self.advance_source_time(inputs[n].source(), ends.wall_ms.saturating_sub(delay));
+                self.advance_source_time(inputs[n].buffer().source(), ends.wall_ms.saturating_sub(delay));
             }
         }
     }
@@ -130,10 +130,10 @@ impl TaskTime {
         self.reported_due = inputs.iter().filter_map(|input| input.metadata().work.next_due).min();
         let Some(delay) = idle_delay else { return };
         let topics = ops.graph.sources();
-        let is_external = |n: &usize| inputs[*n].topic(&ops.graph).is_some_and(|t| !is_written(t));
+        let is_external = |n: &usize| inputs[*n].buffer().topic(&ops.graph).is_some_and(|t| !is_written(t));
         let external_inputs = (0..inputs.len()).filter(is_external).collect();
         // A topic with fewer partitions than the others gives this task no input to wait for.
-        let has_input = |n: usize| inputs.iter().any(|input| input.source().0 as usize == n);
+        let has_input = |n: usize| inputs.iter().any(|input| input.buffer().source().0 as usize == n);
         let sources = (0..topics.len())
             .map(|n| if has_input(n) { -1 } else { i64::MAX })
             .collect();
@@ -215,18 +215,13 @@ impl TaskTime {
             .ends
             .as_ref()
             .is_some_and(|ends| (0..ENDS_VALID_MS).contains(&wall_ms.saturating_sub(ends.wall_ms)));
-        let is_wanted = !is_waiting && external().any(Input::lag_is_zero) && ops.graph.clocks().is_behind(time);
+        let is_wanted =
+            !is_waiting && external().any(|input| input.buffer().lag_is_zero()) && ops.graph.clocks().is_behind(time);
         is_wanted.then(|| external().map(|input| input.partition().clone()).collect())
     }
 
     pub(super) fn found_ends(&mut self, wall_ms: i64, offsets: Vec<i64>) {
         self.ends = Some(EndOffsets { wall_ms, offsets });
-    }
-
-    pub(super) fn promise_time(&mut self, source: SourceIndex, promise: i64) {
-        if let Some(delay) = self.delay_ms {
-            self.advance_source_time(source, promise.saturating_sub(delay));
-        }
     }
 
     pub(super) fn advance(

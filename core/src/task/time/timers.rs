@@ -18,8 +18,8 @@ impl TaskTime {
         }
         let Some(ends) = &self.backlog_ends else { return };
         let is_done = inputs.iter().zip(ends).all(|(input, end)| match end {
-            Some(_) if input.position() >= *end => true,
-            _ => input.lag_is_zero() && input.unprocessed_count() == 0,
+            Some(_) if input.buffer().position() >= *end => true,
+            _ => input.buffer().lag_is_zero() && input.unprocessed_count() == 0,
         });
         if is_done {
             graph.deadlines().resume_wall_clock_timers(graph.calls());

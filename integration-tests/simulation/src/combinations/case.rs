@@ -125,7 +125,15 @@ impl Case<'_> {
     fn check_cost(&self, run: &Run, instances: usize) -> Result<(), String> {
         if self.is_planned() {
             planned::check_aborts(run)?;
-            planned::check_restoration(run, instances)?;
+            // Each instance reads a global table from its input, which counts as restoration.
+            if !self
+                .plan
+                .nodes
+                .iter()
+                .any(|node| matches!(node.op, Op::GlobalJoin { .. }))
+            {
+                planned::check_restoration(run, instances)?;
+            }
         }
         Ok(())
     }

@@ -12,7 +12,7 @@ use crate::{
     dsl::internal::{Stamp, mutants::is_injected},
     error::Result,
     runtime::stream::tasks::{Readiness, Runnable, TaskManager},
-    task::{Task, order::version::Step},
+    task::{Progress, Task, order::version::Step},
 };
 
 const MARKER_INTERVAL: Duration = Duration::from_millis(100);
@@ -66,8 +66,7 @@ impl TaskExecutor {
         }
         let mut has_changed = false;
         for (task, readiness) in manager.runnable().slots.range(..).filter_map(|(_, task)| task) {
-            has_changed |= task.instruct(&instruction);
-            has_changed |= readiness > Readiness::Blocked && task.advance_version()?;
+            has_changed |= task.instruct(&instruction, readiness > Readiness::Blocked)?;
         }
         Ok(has_changed)
     }
@@ -93,7 +92,7 @@ impl TaskExecutor {
             self.marker_targets = reports.markers.clone();
             manager.running().for_each(Task::repeat_markers);
         }
-        let (horizon, since_markers) = (shared.get(), now.elapsed.saturating_sub(self.markers_sent_at));
+        let (horizons, since_markers) = (shared.get(), now.elapsed.saturating_sub(self.markers_sent_at));
         // Readers see markers only when their transaction commits, so prefer to write them just before a commit.
         let is_visible_soon =
             !config.exactly_once() || commits_early || manager.is_commit_requested() || now.elapsed >= next_commit;
@@ -104,6 +103,12 @@ impl TaskExecutor {
             true => since_markers >= MARKER_INTERVAL || (commits_early && readers_await_markers),
             false => since_markers >= PUBLISH_WITHIN,
         };
+        let progress = Progress {
+            horizons: &horizons,
+            reports: reports.as_ref().map(|reports| &*reports.promises),
+            markers: (markers_are_due && reports.is_some()).then_some(&self.marker_targets),
+            buffer: config.buffered_records,
+        };
         let mut publishes = false;
         self.completed.clear();
         let Runnable {
@@ -113,25 +118,18 @@ impl TaskExecutor {
             let Some((task, Readiness::MarkersOnly | Readiness::Ready)) = task else {
                 continue;
             };
-            task.end_scans(consumer)?;
-            let has_promises = reports
-                .as_ref()
-                .is_some_and(|reports| task.apply_reports(&reports.promises));
-            let is_ready = horizon.apply(task, shared, config.buffered_records, now)? || has_promises;
-            work.made_progress |= is_ready && !self.cx.stop.is_paused();
-            let completed_ms = horizon.completed_ms(task, shared, now);
-            self.completed.extend(completed_ms.map(|time| (task.id(), time)));
-            let progress = task.take_order_progress();
-            let announced_ms = progress.announced_ms.filter(|_| horizon.has_short_delay);
-            for seen in progress.newly_seen_ms.into_iter().chain(announced_ms) {
-                shared.observe_time(seen, now.wall_ms);
-            }
-            publishes |= progress.newly_seen_ms.is_some();
-            work.has_awaited_markers |= horizon.has_short_delay && task.has_awaited_promise(shared.max_seen_ms());
-            if markers_are_due && reports.is_some() && task.send_promises(&self.marker_targets)? {
+            let advanced = task.advance(&progress, consumer, now)?;
+            shared.observe(task, &advanced, horizons.has_short_delay, now);
+            work.made_progress |= advanced.is_ready && !self.cx.stop.is_paused();
+            work.has_awaited_markers |= advanced
+                .outdated_promise_ms
+                .is_some_and(|ms| ms <= shared.max_seen_ms());
+            self.completed
+                .extend(advanced.completion.map(|own| (task.id(), own.time_ms)));
+            if advanced.has_sent_markers {
                 self.markers_sent_at = now.elapsed;
-                publishes |= config.exactly_once();
             }
+            publishes |= advanced.newly_seen_ms.is_some() || (advanced.has_sent_markers && config.exactly_once());
         }
         if !manager.running().any(Task::is_dirty) || is_injected("OutputTimeBeforeCommit") {
             shared.set_completed(self.cx.index, &self.completed);

@@ -1,7 +1,7 @@
 //! Starts an assigned task: fetches its committed offsets, passes it to the state updater for restoration, and builds
 //! it.
 
-use std::{collections::BTreeMap, rc::Rc, sync::Arc, time::Instant};
+use std::{rc::Rc, sync::Arc, time::Instant};
 
 use super::{
     TaskManager,
@@ -24,6 +24,7 @@ use crate::{
     runtime::{
         restore::{
             history::history_partitions,
+            identity::CheckedLogs,
             idle::Former,
             source_tables::in_source,
             updater::{Command, OpenRequest, Opened, OpenedTask},
@@ -31,7 +32,7 @@ use crate::{
         stream::context::{BACKOFF, ThreadContext},
     },
     state::internal::{StoreIndex, TaskOptions, TaskState},
-    task::{LoggedStore, Task, TaskCollector, TaskParts, order::Stamper, task_name},
+    task::{LoggedStore, Task, TaskCollector, TaskParts, TaskStart, order::Stamper, task_name},
 };
 
 /// The ID of the offset fetch in flight, if any, and the tasks that wait for its response.
@@ -266,43 +267,43 @@ impl TaskManager {
             max_task_idle: self.cx.config.max_task_idle,
             placement: self.cx.sources.placement(subtopology, id.partition),
         })?;
-        task.adopt(opened.checked_logs.logs, opened.checked_logs.sources);
-        task.set_coverage(self.expiry.coverage().logs);
-        limit_completeness(&self.cx.topology, task.graph(), &self.cx.whole_since, &self.expiry.gaps);
-        keep_evidence(&mut task, subtopology, &self.cx);
-        apply_settings(&mut task, &self.cx, now)?;
-        task.start_timers(&collector);
-        self.start_ordering(&mut task, &collector, &opened.checked_logs.history_ends, now)?;
+        self.start(&mut task, subtopology, (&collector, *opened.checked_logs), now)?;
         (0..task.inputs()).try_for_each(|input| task.assign(input, self.consumer.as_mut()))?;
         let changelogs = self.preparation.plan_changelogs(&mut task, opened.tables, &collector);
         Ok((task, changelogs))
     }
 
-    fn start_ordering(
+    fn start(
         &self,
         task: &mut Task,
-        collector: &Rc<TaskCollector>,
-        history_ends: &BTreeMap<TopicPartition, i64>,
+        subtopology: &Subtopology,
+        (collector, mut checked): (&Rc<TaskCollector>, CheckedLogs),
         now: Now,
     ) -> Result<()> {
-        task.order_by(&self.cx.topology, collector, self.spill.clone(), now.wall_ms);
-        task.check_sorting()?;
-        task.start_history(&self.cx.topology, history_ends);
-        if let Some(role) = &self.cx.role {
-            task.instruct(&role.instruction());
-        }
-        Ok(())
+        let (cx, waker) = (&*self.cx, self.cx.waker.clone());
+        limit_completeness(&cx.topology, task.graph(), &cx.whole_since, &self.expiry.gaps);
+        cx.state.watch_task(cx.index, task.graph().call_place(), &cx.topology);
+        checked.logs.coverage = self.expiry.coverage().logs;
+        let changelogs = subtopology.stores.iter().filter_map(|store| store.changelog.as_ref());
+        let witnesses =
+            changelogs.filter_map(|topic| cx.completeness.witnesses(&topic.full_name(&cx.config.application_id)));
+        task.start(TaskStart {
+            topology: &cx.topology,
+            collector,
+            logs: (checked.logs, checked.sources),
+            history_ends: &checked.history_ends,
+            evidence: (
+                cx.manifest_mark.filter(|_| !subtopology.stores.is_empty()),
+                witnesses.collect(),
+            ),
+            calls: (&cx.calls, Arc::new(move || waker.wake())),
+            exactly_once: cx.config.exactly_once(),
+            rewind_to: cx.config.rewind_stream_time,
+            store: self.spill.clone(),
+            instruction: cx.role.as_ref().map(|role| role.instruction()),
+            wall_ms: now.wall_ms,
+        })
     }
-}
-
-fn keep_evidence(task: &mut Task, subtopology: &Subtopology, cx: &ThreadContext) {
-    let changelogs = subtopology.stores.iter().filter_map(|store| store.changelog.as_ref());
-    let witnesses =
-        changelogs.filter_map(|topic| cx.completeness.witnesses(&topic.full_name(&cx.config.application_id)));
-    task.keep_evidence(
-        cx.manifest_mark.filter(|_| !subtopology.stores.is_empty()),
-        witnesses.collect(),
-    );
 }
 
 fn graph_options<'a>(part: GraphPart<'a>, cx: &'a ThreadContext) -> GraphOptions<'a> {
@@ -316,23 +317,6 @@ fn graph_options<'a>(part: GraphPart<'a>, cx: &'a ThreadContext) -> GraphOptions
         call_clock_ms: cx.clock.coarse_ms(),
         replay_start_ms: None,
     }
-}
-
-fn apply_settings(task: &mut Task, cx: &ThreadContext, now: Now) -> Result<()> {
-    cx.state.watch_task(cx.index, task.graph().call_place(), &cx.topology);
-    let waker = cx.waker.clone();
-    task.start_calls(
-        &cx.calls,
-        std::sync::Arc::new(move || waker.wake()),
-        cx.config.exactly_once(),
-    );
-    let parts = cx.topology.subtopologies();
-    task.start_time(cx.topology.event_time().idle_delay(), |topic| {
-        parts.iter().any(|s| s.sinks.contains(topic))
-    });
-    cx.config
-        .rewind_stream_time
-        .map_or(Ok(()), |to| task.rewind_time(to, now.wall_ms))
 }
 
 pub(crate) fn task_build_error(error: ProcessError, task: Arc<str>) -> Error {

@@ -1,215 +1,257 @@
-//! Input handling that is specific to ordered topologies. An input of a source topic gives each record a *stamp*, its
-//! position in time order (`source.rs`). An input of a repartition topic has a *merge*, which holds the records of all
-//! upstream tasks and releases them in stamp order (`merge.rs`).
+//! What an input needs in an ordered topology. That of a source topic gives each record a *stamp*, its position in time order
+//! (`source/`). That of a repartition topic has a *merge*, which holds the records of all upstream tasks and releases them in
+//! stamp order (`merge/`).
 
-use std::{io, sync::Arc};
+use std::time::Duration;
 
 use super::{
     merge::Merge,
-    source::{Scan, Source},
+    messages::Horizon,
+    source::{OrderedSource, Part, Tap},
 };
 use crate::{
-    cluster::{TopicPartition, internal::RecordBatch},
+    cluster::{
+        TopicPartition,
+        internal::{Consumer, RecordBatch},
+    },
     dsl::internal::TaskGraph,
     error::Result,
-    task::{
-        format::metadata::OffsetMetadata,
-        input::{Input, Origin, selector::head_timestamp},
-    },
+    log_throttle,
+    task::{format::metadata::OffsetMetadata, input::buffer::Buffer},
 };
 
-#[derive(Default)]
+const UNSTAMPED_WARNING: &str =
+    "another producer wrote to an ordered repartition topic; its records are processed in arrival order";
+
 pub(in crate::task::input) enum InputOrder {
-    #[default]
     Unordered,
-    Source(Box<Source>),
+    Source(Box<OrderedSource>),
     /// The records are in the merge, not in the input's buffer.
     Merge(Box<Merge>),
 }
 
 impl InputOrder {
+    pub(super) fn source(&self) -> Option<&OrderedSource> {
+        if let Self::Source(source) = self {
+            Some(source)
+        } else {
+            None
+        }
+    }
+
+    pub(super) fn source_mut(&mut self) -> Option<&mut OrderedSource> {
+        if let Self::Source(source) = self {
+            Some(source)
+        } else {
+            None
+        }
+    }
+
     /// Returns the highest time seen, or -1.
     pub(super) fn max_fetched_ms(&self) -> i64 {
         match self {
             Self::Unordered => -1,
-            Self::Source(source) => source.max_fetched_ms,
+            Self::Source(source) => source.watermark().max_fetched_ms(),
             Self::Merge(merge) => merge.max_fetched_ms,
         }
-    }
-
-    /// Returns whether the source has `Consumed::written_by`.
-    pub(in crate::task::input) fn has_written_by(&self) -> bool {
-        matches!(self, Self::Source(source) if source.has_written_by)
     }
 
     pub(super) fn idle_time(&mut self) -> i64 {
         match self {
             Self::Unordered => -1,
-            Self::Source(source) => source.complete.reached,
+            Self::Source(source) => source.watermark().complete_ms(),
             Self::Merge(merge) => merge.idle_time(),
         }
     }
 
-    /// Returns the time of the next record that a merge or a sorter holds.
-    pub(in crate::task::input) fn next_time(&self) -> Option<i64> {
-        match self {
-            Self::Unordered => None,
-            Self::Source(source) => source.sorter.as_ref()?.first_time(),
-            Self::Merge(merge) => merge.peek().map(|(stamp, _)| stamp.time()),
-        }
+    pub(crate) fn part(&self) -> Part {
+        self.source().map_or(Part::Topic, |source| source.feed().part())
     }
 
-    /// Returns the offset of the oldest record that a sorter holds.
-    pub(in crate::task::input) fn oldest_sorted_offset(&self) -> Option<i64> {
-        let Self::Source(source) = self else { return None };
-        source.sorter.as_ref()?.oldest_offset()
+    pub(crate) fn has_written_by(&self) -> bool {
+        self.source()
+            .is_some_and(|source| source.watermark().rules().has_written_by)
     }
 
-    /// Handles a log that no longer has the records that were read.
-    pub(in crate::task::input) fn forget_offsets(&mut self, partition: &TopicPartition) {
-        if let Self::Source(source) = self {
-            source.sorter.iter_mut().for_each(|sorter| sorter.detach(partition));
-        }
+    pub(crate) fn has_journal(&self) -> bool {
+        self.source().is_some_and(OrderedSource::has_journal)
     }
 
-    /// Adds the ordering state to the metadata of the input's offset.
-    pub(in crate::task::input) fn add_to_metadata(&self, position: Option<i64>, metadata: &mut OffsetMetadata) {
-        match self {
-            Self::Unordered => return,
-            Self::Source(source) => {
-                metadata.last_stamp_ms = Some(source.time);
-                metadata.checkpoint = source.sorter.as_ref().and_then(|sorter| sorter.checkpoint(position));
-                if source.commits_promise && source.promised_ms() >= source.time {
-                    metadata.version.complete_ms = source.promised_ms().max(0);
-                }
-            }
-            Self::Merge(merge) => metadata.checkpoint = merge.search.is_none().then(|| merge.checkpoint()),
-        }
-        metadata.max_fetched_ms = Some(self.max_fetched_ms());
+    /// Returns whether the records are corrected, or come from a journal.
+    pub(crate) fn is_selective(&self) -> bool {
+        self.source().is_some_and(|source| source.feed().is_selective())
     }
 
-    /// Prepares to read the partition again from `position`.
-    pub(in crate::task::input) fn rewind(&mut self, position: Option<i64>) {
-        match self {
-            Self::Unordered => {}
-            Self::Source(source) => source.scan = Scan::Off,
-            Self::Merge(merge) => merge.rewind(position),
-        }
+    /// Returns the journal partition that is read instead of the source partition.
+    pub(crate) fn tapped(&self) -> Option<&TopicPartition> {
+        self.source()?.feed().tapped()
     }
 
-    /// Returns whether a merge had read beyond the new end of its log.
-    pub(in crate::task::input) fn truncate(&mut self, end: i64) -> bool {
-        match self {
-            Self::Merge(merge) => merge.truncate(end),
-            Self::Source(source) => {
-                source.sorter.iter_mut().for_each(|sorter| sorter.truncate(end));
-                false
-            }
-            Self::Unordered => false,
-        }
-    }
-}
-
-impl Input {
-    pub(in crate::task::input) fn has_room(&self, limit: usize) -> bool {
-        match &self.order {
-            // A blocked merge keeps fetching beyond the limit. It waits for an upstream task to report progress, and
-            // that report is a later record of the same partition.
-            InputOrder::Merge(merge) => {
-                merge.held() < limit as u64 || merge.peek().is_none_or(|head| head > merge.bound())
-            }
-            // Aborted records would move the position beyond the one from which the next version continues.
-            InputOrder::Source(source) if source.is_sealed() => false,
-            InputOrder::Source(source) if source.scan != Scan::Off => true,
-            InputOrder::Source(source) if source.holds_enough(limit) && !self.follows_journal() => false,
-            _ => self.buffered() < limit,
-        }
+    /// Assigns that partition. Returns whether there is one.
+    pub(crate) fn assign_journal(&self, consumer: &mut dyn Consumer) -> Result<bool> {
+        self.source().map_or(Ok(false), |source| source.feed().assign(consumer))
     }
 
-    pub(in crate::task::input) fn receive(
+    /// See [`OrderedSource::fetch_journal`].
+    pub(crate) fn fetch_journal(
         &mut self,
-        records: Box<dyn RecordBatch>,
-        graph: &TaskGraph,
-    ) -> io::Result<()> {
-        match &mut self.order {
-            InputOrder::Merge(merge) => {
-                merge.add(&*records)?;
-                self.on_merge_read(None);
-                return Ok(());
-            }
-            InputOrder::Source(source) if !records.is_empty() => {
-                // Other instances read the highest fetched timestamp from the offset metadata. The input therefore
-                // needs a position to commit even before it has processed a record.
-                self.position.get_or_insert(records.get(0).offset);
-                let last = records.get(records.len() - 1);
-                // An extractor error is reported later, when the record is processed.
-                let timestamp = (graph.extract_timestamp(self.source, &last, self.partition_time)).unwrap_or(-1);
-                let (time, is_scanning) = (source.observe_timestamp_ahead(timestamp), source.scan != Scan::Off);
-                if is_scanning {
-                    (source.scan, source.scanned_to, self.end) = (Scan::Ahead, time, None);
-                } else {
-                    source.buffered_to = source.buffered_to.max(time);
-                }
-                self.observe_time(last.offset, timestamp, false);
-                if is_scanning {
-                    return Ok(());
-                }
-            }
-            _ => {}
-        }
-        self.add(records);
-        Ok(())
+        input: (&mut Buffer, &TaskGraph),
+        consumer: &mut dyn Consumer,
+        max: usize,
+        now: Duration,
+    ) -> Result<(Tap, bool)> {
+        (self.source_mut()).map_or(Ok((Tap::Source, false)), |source| {
+            source.fetch_journal(input, consumer, max, now)
+        })
     }
 
-    pub(in crate::task::input) fn receive_end(&mut self, position: i64) {
-        match &mut self.order {
-            InputOrder::Merge(merge) => {
-                merge.reached_end(position);
-                self.on_merge_read(Some(position));
-            }
-            InputOrder::Source(source) if source.scan == Scan::Ahead => {}
-            _ => self.reached_end(position),
-        }
-    }
-
-    fn on_merge_read(&mut self, end: Option<i64>) {
-        (self.absence, self.log.origin, self.end) = (None, Origin::Processing, end);
-        // The checkpoint has changed, even if the offset has not.
-        self.recommit = true;
-        self.sync_position_with_merge();
-    }
-
-    pub(super) fn sync_position_with_merge(&mut self) {
-        if let InputOrder::Merge(merge) = &self.order {
-            self.position = self.position.max(merge.position());
+    /// Returns the time of the next record that a merge or a sorter holds.
+    pub(crate) fn next_time(&self) -> Option<i64> {
+        match self {
+            Self::Merge(merge) => merge.peek().map(|(stamp, _)| stamp.time()),
+            _ => self.source()?.sorter().first_time(),
         }
     }
 
     /// Returns the timestamp of the record that is likely to be next.
-    pub(in crate::task::input) fn next_timestamp(&mut self, graph: &TaskGraph, task: &Arc<str>) -> Result<Option<i64>> {
-        if self.sorter().is_none() {
-            return head_timestamp(self, graph, task);
+    pub(crate) fn next_timestamp(&mut self, buffer: &mut Buffer, graph: &TaskGraph) -> Result<Option<i64>> {
+        match self {
+            Self::Source(source) => source.likely_timestamp(buffer, graph),
+            _ => buffer
+                .extract(graph, buffer.partition_time)
+                .map(|_| buffer.head_timestamp()),
         }
-        Ok(self.order.next_time().or(self.head().map(|_| self.partition_time)))
     }
 
-    /// Returns the offset after the records that have been processed or journaled.
-    pub(super) fn read_position(&self) -> Option<i64> {
-        self.sorter()
-            .and_then(|sorter| sorter.restored_position())
-            .or(self.position)
+    /// Returns the number of records that a merge or a sorter holds.
+    pub(crate) fn held(&self) -> u64 {
+        match self {
+            Self::Merge(merge) => merge.held(),
+            _ => self.source().map_or(0, |source| source.sorter().held()),
+        }
     }
 
-    /// Returns whether records wait to be sorted, although the topology no longer orders the input.
-    pub(crate) fn has_abandoned_records(&self) -> bool {
-        matches!(self.order, InputOrder::Unordered) && self.metadata().holds_sorted_records()
+    /// Returns the offset of the oldest record that a sorter holds.
+    pub(crate) fn oldest_sorted_offset(&self) -> Option<i64> {
+        self.source()?.sorter().oldest_offset()
     }
 
-    /// Returns the number of fetched records that have not been processed.
-    pub(crate) fn unprocessed_count(&self) -> u64 {
-        match &self.order {
-            InputOrder::Merge(merge) => merge.held(),
-            _ => self.buffered() as u64 + self.sorter().map_or(0, |sorter| sorter.held()),
+    /// Handles a log that no longer has the records that were read.
+    pub(crate) fn forget_offsets(&mut self, partition: &TopicPartition) {
+        if let Self::Source(source) = self {
+            source.forget_offsets(partition);
+        }
+    }
+
+    /// Adds the ordering state to the metadata of the input's offset.
+    pub(crate) fn add_to_metadata(&self, position: Option<i64>, metadata: &mut OffsetMetadata) {
+        match self {
+            Self::Unordered => return,
+            Self::Source(source) => source.add_to_metadata(position, metadata),
+            Self::Merge(merge) => metadata.checkpoint = merge.known_checkpoint(),
+        }
+        metadata.max_fetched_ms = Some(self.max_fetched_ms());
+    }
+
+    /// Discards the fetched records, before the partition is read again from the buffer's position.
+    pub(crate) fn clear(&mut self, buffer: &mut Buffer) {
+        match self {
+            Self::Unordered => {}
+            Self::Source(source) => return source.clear(buffer),
+            Self::Merge(merge) => merge.rewind(buffer.position),
+        }
+        buffer.clear();
+    }
+
+    /// Returns whether a merge had read beyond the new end of its log.
+    pub(crate) fn truncate(&mut self, end: i64) -> bool {
+        match self {
+            Self::Unordered => {}
+            Self::Source(source) => source.truncate(end),
+            Self::Merge(merge) => return merge.truncate(end),
+        }
+        false
+    }
+
+    pub(crate) fn has_room(&self, buffer: &Buffer, limit: usize) -> bool {
+        match self {
+            Self::Unordered => buffer.len() < limit,
+            Self::Source(source) => source.has_room(buffer, limit),
+            // A blocked merge keeps fetching beyond the limit. It waits for an upstream task to report progress, and
+            // that report is a later record of the same partition.
+            Self::Merge(merge) => merge.held() < limit as u64 || merge.peek().is_none_or(|head| head > merge.bound()),
+        }
+    }
+
+    pub(crate) fn receive(
+        &mut self,
+        buffer: &mut Buffer,
+        records: Box<dyn RecordBatch>,
+        graph: &TaskGraph,
+    ) -> Result<()> {
+        match self {
+            Self::Unordered => buffer.add(records),
+            Self::Source(source) => source.receive(buffer, records, graph)?,
+            Self::Merge(merge) => {
+                merge.add(&*records).map_err(|e| buffer.queue_failure(e))?;
+                self.on_merge_read(buffer, None);
+            }
+        }
+        Ok(())
+    }
+
+    pub(crate) fn receive_end(&mut self, buffer: &mut Buffer, position: i64) {
+        match self {
+            Self::Unordered => buffer.reached_end(position),
+            Self::Source(source) => source.receive_end(buffer, position),
+            Self::Merge(merge) => {
+                merge.reached_end(position);
+                self.on_merge_read(buffer, Some(position));
+            }
+        }
+    }
+
+    fn on_merge_read(&self, buffer: &mut Buffer, end: Option<i64>) {
+        buffer.confirm();
+        // The checkpoint has changed, even if the offset has not.
+        (buffer.end, buffer.recommit) = (end, true);
+        self.update_position(buffer);
+    }
+
+    pub(super) fn update_position(&self, buffer: &mut Buffer) {
+        if let Self::Merge(merge) = self {
+            buffer.position = buffer.position.max(merge.position());
+        }
+    }
+
+    /// Applies a horizon, and logs the warnings that are due.
+    pub(super) fn follow(&mut self, buffer: &mut Buffer, horizon: &Horizon, wall_ms: i64) {
+        match self {
+            Self::Unordered => {}
+            Self::Source(source) => source.follow(buffer, horizon, wall_ms),
+            Self::Merge(merge) => {
+                let (task, topic, partition) = (&*buffer.task, &*buffer.partition.topic, buffer.partition.partition);
+                if merge.unstamped_records > 0
+                    && log_throttle::left_out(&format!("{topic} {UNSTAMPED_WARNING}")).is_some()
+                {
+                    let records = std::mem::take(&mut merge.unstamped_records);
+                    tracing::warn!(task, topic, partition, records, "{UNSTAMPED_WARNING}");
+                }
+                if let Some(tasks) = horizon.writers.get(topic) {
+                    merge.set_expected_writers(tasks);
+                    self.update_position(buffer);
+                }
+            }
+        }
+    }
+
+    /// Ends a read beyond the buffer: a scan for timestamps once the buffer is empty, or the search for a lost checkpoint.
+    /// Returns whether the partition must be read again from its position.
+    pub(super) fn end_scan(&mut self, buffer: &mut Buffer) -> bool {
+        match self {
+            Self::Unordered => false,
+            Self::Source(source) => buffer.is_empty() && source.end_scan(),
+            Self::Merge(merge) => merge.end_search(buffer),
         }
     }
 }

@@ -2,19 +2,18 @@
 //! A *stamp* is a record's position in time order. *Due work* is work that time triggers, such as closing a window.
 //! `slack_ms` is how far a record may be processed ahead of an input that could still deliver an earlier record.
 
-use std::{sync::Arc, time::Duration};
+use std::time::Duration;
 
-use super::{InputOrder, SendLimit, Stamp, buffer_failed, source::Next, stamp::WriterId};
+use super::{input::InputOrder, messages::SendLimit, source::Next};
 use crate::{
-    dsl::internal::{DueUntil, TaskGraph, mutants::is_injected as is_injected_in_operators},
+    dsl::internal::{DueUntil, Stamp, TaskGraph, mutants::is_injected as is_injected_in_operators},
     error::Result,
-    failpoint::fail_point,
     mutants::{Mutant, is_injected},
     task::{
-        failure::{at_record, process_error},
+        format::stamp::WriterId,
         input::{
             Input,
-            selector::{head_timestamp, process_head},
+            deliver::{Handling, deliver},
         },
     },
 };
@@ -113,40 +112,21 @@ impl Lane {
     }
 
     #[inline]
-    pub(super) fn outlook(&self, inputs: &mut [Input], graph: &TaskGraph, task: &Arc<str>) -> Result<LaneOutlook> {
+    pub(super) fn outlook(&self, inputs: &mut [Input], graph: &TaskGraph) -> Result<LaneOutlook> {
         let (mut head, mut bound) = (LanePosition::NEVER, LanePosition::NEVER);
-        for (index_in_lane, n) in self.inputs.iter().enumerate() {
-            let input = &mut inputs[*n];
-            let position_of = |(stamp, writer)| LanePosition {
-                stamp,
-                input: index_in_lane,
-                writer,
-            };
-            if let InputOrder::Merge(merge) = &input.order {
-                head = head.min(merge.peek().map_or(LanePosition::NEVER, position_of));
-                bound = bound.min(position_of(merge.bound()));
-                continue;
-            }
-            let next = match input.sorter() {
-                Some(_) => Some(input.next_sorted(graph, task)?),
-                None => None,
-            };
-            let timestamp = match next {
-                Some(_) => None,
-                None => head_timestamp(input, graph, task)?,
-            };
-            if let InputOrder::Source(source) = &mut input.order {
-                let next = next.unwrap_or_else(|| match timestamp.zip(input.position) {
-                    // Use the input's position in place of the record's offset. It gives the same order without a lookup.
-                    Some((timestamp, position)) => Next::Record(source.stamp(timestamp, position)),
-                    None => Next::Bound(source.bound(input.position)),
-                });
-                let at = |stamp| position_of((stamp, WriterId::default()));
-                match next {
-                    Next::Record(stamp) if stamp.time() <= source.seal.until() => head = head.min(at(stamp)),
-                    Next::Record(stamp) => bound = bound.min(at(source.bound_while_stopped(stamp, input.position))),
-                    Next::Bound(stamp) => bound = bound.min(at(stamp)),
+        for (input, n) in self.inputs.iter().enumerate() {
+            let (Input { buffer, order, .. }, at) =
+                (&mut inputs[*n], |(stamp, writer)| LanePosition { stamp, input, writer });
+            match order {
+                InputOrder::Unordered => {}
+                InputOrder::Merge(merge) => {
+                    head = head.min(merge.peek().map_or(LanePosition::NEVER, at));
+                    bound = bound.min(at(merge.bound()));
                 }
+                InputOrder::Source(source) => match source.next(buffer, graph)? {
+                    Next::Record(stamp) => head = head.min(at((stamp, WriterId::default()))),
+                    Next::Bound(stamp) => bound = bound.min(at((stamp, WriterId::default()))),
+                },
             }
         }
         Ok(LaneOutlook { head, bound })
@@ -157,62 +137,29 @@ impl Lane {
 pub(super) fn next_timestamp(input: &Input) -> Option<i64> {
     match &input.order {
         InputOrder::Merge(merge) => Some(merge.head()?.record().timestamp),
-        _ => input.next_held_timestamp().or(input.head_timestamp),
+        order => order.source()?.found_timestamp(&input.buffer),
     }
 }
 
-/// Processes the head of an input. Returns false if it has to wait for timers.
+/// Processes the next record of an input. Returns false if it has to wait for timers.
 #[inline]
-pub(super) fn process(
-    input: &mut Input,
-    stamp: Stamp,
-    slack_ms: i64,
-    graph: &TaskGraph,
-    task: &Arc<str>,
-) -> Result<bool> {
-    let InputOrder::Merge(merge) = &mut input.order else {
-        let process = |input: &mut Input| process_buffered(input, stamp, slack_ms, graph, task);
-        return match input.sorter() {
-            Some(_) => input.process_sorted(stamp, (graph, task), process),
-            None => process(input),
-        };
+pub(super) fn process(input: &mut Input, stamp: Stamp, slack_ms: i64, graph: &TaskGraph) -> Result<bool> {
+    let buffer = &mut input.buffer;
+    let merge = match &mut input.order {
+        InputOrder::Unordered => return Ok(false),
+        InputOrder::Source(source) => return source.process(buffer, graph, stamp, slack_ms),
+        InputOrder::Merge(merge) => merge,
     };
-    let Some(held) = merge.head() else {
-        return Err(buffer_failed(std::io::ErrorKind::InvalidData.into(), task));
-    };
-    let mut record = held.record();
-    record.topic = input.by_pattern.then_some(&*input.partition.topic);
-    let (offset, bytes) = (record.offset, held.bytes);
-    let timestamp = graph.process_next(input.source, &mut record, input.partition_time);
-    if timestamp.as_ref().is_err_and(|e| e.is_deferral()) {
+    let held = (merge.head()).ok_or_else(|| buffer.queue_failure(std::io::ErrorKind::InvalidData.into()))?;
+    let (mut record, bytes) = (held.record(), held.bytes);
+    record.topic = buffer.by_pattern.then_some(&*buffer.partition.topic);
+    let Some(delivered) = deliver(graph, buffer, record, Handling::Extract)? else {
         return Ok(false);
-    }
-    let timestamp = timestamp.map_err(|e| at_record(*e, &input.partition, offset, task))?;
-    merge.pop(offset, bytes).map_err(|e| buffer_failed(e, task))?;
-    input.partition_time = input.partition_time.max(timestamp);
-    input.fetched_count += 1;
-    fail_point("process.record");
-    graph
-        .punctuate_stream_time()
-        .map(|_| true)
-        .map_err(|e| process_error(*e).task(task.clone()))
-}
-
-#[inline(always)]
-fn process_buffered(
-    input: &mut Input,
-    stamp: Stamp,
-    slack_ms: i64,
-    graph: &TaskGraph,
-    task: &Arc<str>,
-) -> Result<bool> {
-    if let (InputOrder::Source(source), Some(head)) = (&mut input.order, input.head_timestamp.zip(input.position))
-        && source.processed(stamp, head, slack_ms)
-    {
-        graph.note_late(input.source, head.0);
-    }
-    if input.journal.is_some() {
-        return super::version::process(input, graph, task);
-    }
-    process_head(std::slice::from_mut(input), 0, graph, task)
+    };
+    merge
+        .pop(delivered.offset, bytes)
+        .map_err(|e| buffer.queue_failure(e))?;
+    buffer.partition_time = buffer.partition_time.max(delivered.timestamp);
+    buffer.fetched_count += 1;
+    delivered.finish(graph, buffer)
 }

@@ -1,11 +1,13 @@
-//! A queue of records that wait until `merge.rs` releases them in time order. Each record is stored with its *stamp*,
+//! A queue of records that wait until a merge or a sorter releases them in time order. Each record is stored with its *stamp*,
 //! its position in that order. Records are packed into chunks. All but the first and the last chunk may be on disk.
 
 use std::{collections::VecDeque, io, rc::Rc};
 
-use super::Stamp;
 use crate::{
-    dsl::engine::{HeaderSource, RawHeaders, RawRecord},
+    dsl::{
+        engine::{HeaderSource, RawHeaders, RawRecord},
+        internal::Stamp,
+    },
     state::Headers,
     task::format::metadata::take,
 };
@@ -231,5 +233,23 @@ fn read_part<'a>(rest: &mut &'a [u8]) -> Option<Option<&'a [u8]>> {
     match u32::from_ne_bytes(take(rest)?) {
         NULL => Some(None),
         length => rest.split_off(..length as usize).map(Some),
+    }
+}
+
+/// Keeps all chunks in memory.
+#[cfg(test)]
+pub(crate) struct InMemory;
+
+#[cfg(test)]
+impl ChunkStore for InMemory {
+    fn put(self: Rc<Self>, chunk: Vec<u8>) -> io::Result<Box<dyn StoredChunk>> {
+        Ok(Box::new(chunk))
+    }
+}
+
+#[cfg(test)]
+impl StoredChunk for Vec<u8> {
+    fn load(self: Box<Self>) -> io::Result<Vec<u8>> {
+        Ok(*self)
     }
 }

@@ -8,21 +8,31 @@
 
 use std::{rc::Rc, sync::Arc};
 
-use super::{Checkpoint, ChunkStore, InputOrder, Lane, Merge, Source, Stamp, buffer_failed, lane, stamp::WriterId};
+use super::{
+    input::InputOrder,
+    lane::{self, Lane},
+    merge::Merge,
+    messages::Rules,
+    queue::ChunkStore,
+    source::Watermark,
+};
 use crate::{
     cluster::TopicPartition,
     dsl::{
         engine::{OffsetReset, ProcessError, RawRecord},
-        internal::{Collector, SourceIndex, TaskGraph},
+        internal::{Collector, SourceIndex, Stamp, TaskGraph},
     },
     error::{Error, Result},
-    task::{failure::failure, input::Input},
+    task::{
+        failure::failure,
+        format::{checkpoint::Checkpoint, stamp::WriterId},
+        input::{Buffer, Input},
+    },
 };
 
 /// Stamps the rows of one source partition.
 pub struct SourceStamps {
-    source: Source,
-    origin: u64,
+    watermark: Watermark,
     offset: i64,
     bound_ms: i64,
 }
@@ -32,8 +42,14 @@ impl SourceStamps {
     pub fn new(rank: usize, partition: i32, wall_ms: i64) -> Self {
         let origin = Stamp::origin(rank, partition);
         Self {
-            source: Source::new(origin, -1, wall_ms),
-            origin,
+            watermark: Watermark::new(
+                Rules {
+                    origin,
+                    ..Rules::default()
+                },
+                -1,
+                wall_ms,
+            ),
             offset: -1,
             bound_ms: 0,
         }
@@ -48,8 +64,7 @@ impl SourceStamps {
     /// Returns the stamp that a task gives to the next record of the partition.
     #[inline]
     pub fn in_arrival_order(&mut self, timestamp: i64) -> Stamp {
-        self.source.time = self.source.observe_timestamp(timestamp);
-        let newest_ms = self.source.time;
+        let newest_ms = self.watermark.pass(timestamp);
         let time = if (0..newest_ms).contains(&timestamp) {
             timestamp
         } else {
@@ -62,7 +77,7 @@ impl SourceStamps {
     #[inline]
     pub fn in_time_order(&mut self, time: i64) -> Stamp {
         self.offset += 1;
-        Stamp::new(time, self.origin, self.offset)
+        Stamp::new(time, self.watermark.rules().origin, self.offset)
     }
 }
 
@@ -121,8 +136,12 @@ impl ReplayTask {
         let open = |ReplayInput { partition, source, .. }| {
             let mut merge = Merge::new(store.clone(), Some(0), Checkpoint::default());
             merge.set_expected_writers(&[0]);
-            let mut input = Input::new(partition, source, None, (OffsetReset::Earliest, None));
-            input.by_pattern = graph.sources()[source.0 as usize].is_pattern();
+            let mut input = Input::new(
+                Buffer::new(name.clone(), partition, source),
+                None,
+                (OffsetReset::Earliest, None),
+            );
+            input.buffer.by_pattern = graph.sources()[source.0 as usize].is_pattern();
             input.order = InputOrder::Merge(Box::new(merge));
             input
         };
@@ -150,11 +169,12 @@ impl ReplayTask {
     /// Buffers a record. `writer` holds the writer's number in the order plan, and the partition of its task.
     #[inline]
     pub fn receive(&mut self, input: usize, stamp: Stamp, writer: [u16; 2], record: RawRecord<'_>) -> Result<()> {
-        let ([number, partition], InputOrder::Merge(merge)) = (writer, &mut self.inputs[input].order) else {
+        let Input { buffer, order, .. } = &mut self.inputs[input];
+        let ([number, partition], InputOrder::Merge(merge)) = (writer, order) else {
             return Ok(());
         };
         let appended = merge.append(stamp, WriterId { number, partition }, record);
-        appended.map_err(|e| buffer_failed(e, &self.name))
+        appended.map_err(|e| buffer.queue_failure(e))
     }
 
     /// Returns a lower bound for the time at which the task has work without receiving a record.
@@ -221,7 +241,7 @@ impl ReplayTask {
     #[inline]
     fn step(&mut self, lane: usize, round: &Round) -> Result<bool> {
         let (lane, graph) = (&self.lanes[lane], &self.graph);
-        let outlook = lane.outlook(&mut self.inputs, graph, &self.name)?;
+        let outlook = lane.outlook(&mut self.inputs, graph)?;
         let head = outlook.may_proceed(0).then_some(outlook.head);
         let next = head.map_or(round.limit, |head| head.stamp);
         let tick = self.next_tick(round).filter(|tick| *tick <= next);
@@ -243,10 +263,10 @@ impl ReplayTask {
         let input = &mut self.inputs[lane.inputs[head.input]];
         if self.reports_sorting {
             // A row that is beyond the bound has the watermark as the time of its stamp.
-            graph.note_sorted_until(input.source, head.stamp.time());
+            graph.note_sorted_until(input.buffer.source, head.stamp.time());
         }
         // The error of a punctuation that follows the record has no offset.
-        lane::process(input, head.stamp, 0, graph, &self.name)
+        lane::process(input, head.stamp, 0, graph)
             .inspect_err(|error| self.failed_stamp = error.context().offset.map(|_| head.stamp))?;
         Ok(true)
     }

@@ -7,6 +7,10 @@
 //! The topic itself makes this buffer durable: the committed offset stays at the oldest record that is still needed,
 //! and after a restart the [`Checkpoint`] identifies which of the following records to skip.
 
+mod recovery;
+#[cfg(test)]
+mod tests;
+
 use std::{
     cmp::Reverse,
     collections::{BinaryHeap, VecDeque, binary_heap::PeekMut},
@@ -18,17 +22,20 @@ use std::{
 
 use rustc_hash::FxHashMap;
 
+use self::recovery::CheckpointSearch;
 use super::{
-    Checkpoint, Promise, ReportedPromises, Stamp,
+    messages::{Promise, ReportedPromises},
     milestone::Milestone,
     queue::{ChunkStore, Queue, QueuedRecord},
-    recovery::CheckpointSearch,
-    stamp::{Content, Stamped, WriterId},
 };
 use crate::{
     cluster::internal::RecordBatch,
-    dsl::engine::RawRecord,
+    dsl::{engine::RawRecord, internal::Stamp},
     mutants::{Mutant, is_injected},
+    task::format::{
+        checkpoint::Checkpoint,
+        stamp::{Content, Stamped, WriterId},
+    },
 };
 
 #[derive(Default)]
@@ -67,9 +74,9 @@ pub(in crate::task::input) struct Merge {
     /// The offsets without a record, from the committed offset on.
     gaps: VecDeque<Range<i64>>,
     /// Set while the topic is searched for a lost checkpoint. Nothing is merged meanwhile.
-    pub(super) search: Option<CheckpointSearch>,
+    search: Option<CheckpointSearch>,
     /// The number of processed records when the checkpoint was last written to the topic.
-    pub(super) logged_record_count: u64,
+    logged_record_count: u64,
     idle_time: Milestone,
     pub(super) max_fetched_ms: i64,
     /// The highest time of a source record that a marker has revealed, or -1.
@@ -118,7 +125,7 @@ impl Merge {
         self.restart(position, self.checkpoint());
     }
 
-    pub(super) fn restart(&mut self, position: Option<i64>, checkpoint: Checkpoint) {
+    fn restart(&mut self, position: Option<i64>, checkpoint: Checkpoint) {
         let (writer_counts, search, logged_record_count) = (
             std::mem::take(&mut self.writer_counts),
             self.search,
@@ -235,7 +242,7 @@ impl Merge {
     }
 
     /// Includes the reported promises in the checkpoint.
-    pub(super) fn save_promises(&mut self) {
+    fn save_promises(&mut self) {
         self.current.min_promise = self.min_promise;
     }
 
@@ -413,7 +420,12 @@ impl Merge {
         (position >= 0).then_some(position)
     }
 
-    pub(super) fn checkpoint(&self) -> Checkpoint {
+    /// Returns the checkpoint to commit, unless that is being searched for.
+    pub(super) fn known_checkpoint(&self) -> Option<Checkpoint> {
+        self.search.is_none().then(|| self.checkpoint())
+    }
+
+    fn checkpoint(&self) -> Checkpoint {
         if self.is_replaying() {
             return self.restored_checkpoint;
         }

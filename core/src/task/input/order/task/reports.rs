@@ -6,27 +6,13 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use super::{InputOrder, Stamp, TaskOrder};
-use crate::{cluster::TopicPartition, task::input::Input};
-
-/// What a marker says.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Promise {
-    /// The writer's number in the order plan, and the partition of its task.
-    pub writer: (u16, u16),
-    pub stamp: Stamp,
-    /// The time that the writer has reached through `close_when_idle`, or -1.
-    pub idle_ms: i64,
-}
-
-/// Promises that hold once a partition has been read up to `end`.
-#[derive(Clone, Debug)]
-pub struct ReportedPromises {
-    pub promises: Arc<[Promise]>,
-    pub end: i64,
-}
-
-/// The partitions that need markers, by topic. If a topic is not listed, all its partitions do.
-pub type MarkerTargets = BTreeMap<Arc<str>, Vec<i32>>;
+use crate::{
+    cluster::TopicPartition,
+    task::input::{
+        Input,
+        order::{Promise, ReportedPromises, SendLimit},
+    },
+};
 
 impl TaskOrder {
     /// Returns whether a merge with records has new promises.
@@ -38,7 +24,7 @@ impl TaskOrder {
         let mut may_proceed = false;
         for input in inputs {
             if let InputOrder::Merge(merge) = &mut input.order
-                && let Some(reported) = reports.get(&input.partition)
+                && let Some(reported) = reports.get(&input.buffer.partition)
             {
                 may_proceed |= merge.adopt_reported(reported) && merge.held() > 0;
             }
@@ -54,10 +40,6 @@ impl TaskOrder {
         })
     }
 
-    pub(crate) fn lane_promises(&self) -> impl Iterator<Item = (usize, Stamp)> {
-        self.lanes.iter().map(|lane| (lane.number, lane.promise))
-    }
-
     pub(crate) fn take_sent(&self, min_bytes: usize) -> impl Iterator<Item = (&Arc<str>, (Stamp, usize))> {
         let writers = self.collector.stamper().writers();
         writers.filter_map(move |(sink, writer)| Some((self.collector.sink_name(sink), writer.take_sent(min_bytes)?)))
@@ -70,13 +52,4 @@ impl TaskOrder {
             lane.send_limit = limits.min();
         }
     }
-}
-
-/// Pauses the lanes that write a topic and are far ahead of its readers.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct SendLimit {
-    /// The last stamp that they may process.
-    pub until: Stamp,
-    /// Whether the readers wait for an idle source partition.
-    pub awaits_horizon: bool,
 }

@@ -1,6 +1,8 @@
-//! Chooses `max_delay`. If the brokers set all timestamps, a slow producer cannot write an old one.
+//! Finds out whether the brokers set the timestamps of all source topics, which shortens `max_delay`.
 
 use std::time::Duration;
+
+use millstream_core::internal::progress::max_delay;
 
 use super::REQUEST_TIMEOUT;
 use crate::{
@@ -9,9 +11,6 @@ use crate::{
     runtime::{io::retry::is_transient, shared::topology::external_names},
 };
 
-/// The assumed bound on the skew between the clocks of the brokers, plus the time that a broker takes to append a record
-/// after it has read its clock.
-const BROKER_MARGIN: Duration = Duration::from_millis(20);
 const CHECK_INTERVAL: Duration = Duration::from_secs(60);
 
 /// What the source topics promise about their timestamps.
@@ -26,14 +25,14 @@ enum Timestamps {
     WithinMargin,
 }
 
-pub(super) struct MaxDelay {
+pub(super) struct TimestampCheck {
     settings: EventTime,
     topics: Vec<String>,
     timestamps: Timestamps,
     check_at: Duration,
 }
 
-impl MaxDelay {
+impl TimestampCheck {
     pub(super) fn new(topology: &Topology) -> Self {
         Self {
             settings: topology.event_time(),
@@ -43,30 +42,15 @@ impl MaxDelay {
         }
     }
 
-    pub(super) fn get(&self) -> Duration {
-        match self.timestamps {
-            Timestamps::WithinMargin => BROKER_MARGIN,
-            _ => self.settings.producer_delay(),
+    /// Looks up the settings of the topics, if that is due. Whatever is unknown gives the longer delay.
+    pub(super) fn uses_broker_time(&mut self, admin: &mut dyn Admin, now: Duration) -> bool {
+        if self.settings.may_use_broker_time() && now >= self.check_at {
+            self.check(admin, now);
         }
-    }
-
-    pub(super) fn uses_broker_time(&self) -> bool {
         self.timestamps == Timestamps::WithinMargin
     }
 
-    /// Returns whether an exact topology in strict order has less than the usual default. Polling would then add much
-    /// to the wait, so threads wake each other. Replication could exceed it, so the horizon has the log end offsets.
-    pub(super) fn is_short(&self) -> bool {
-        self.settings.is_exact()
-            && self.settings.ordering_slack() == Some(Duration::ZERO)
-            && self.get() < EventTime::default().producer_delay()
-    }
-
-    /// Looks up the settings of the topics, if that is due. Whatever is unknown gives the longer delay.
-    pub(super) fn check_topics(&mut self, admin: &mut dyn Admin, now: Duration) {
-        if !self.settings.may_use_broker_time() || now < self.check_at {
-            return;
-        }
+    fn check(&mut self, admin: &mut dyn Admin, now: Duration) {
         let found = self.look_up(admin);
         self.check_at = match &found {
             Err(error) if is_transient(error.class) => now + super::REFRESH_INTERVAL,
@@ -89,7 +73,8 @@ impl MaxDelay {
             Timestamps::WithinMargin => "for the timestamp type of the source topics",
         };
         let log_append_time = timestamps != Timestamps::Unbounded;
-        tracing::info!(log_append_time, "max_delay is {:?} {reason}", self.get());
+        let delay = max_delay(self.settings, timestamps == Timestamps::WithinMargin);
+        tracing::info!(log_append_time, "max_delay is {delay:?} {reason}");
     }
 
     fn look_up(&self, admin: &mut dyn Admin) -> cluster::Result<Timestamps> {

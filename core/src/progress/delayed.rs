@@ -7,6 +7,7 @@ use std::{
 
 use crate::dsl::internal::IntoOrdered;
 
+#[derive(Default)]
 pub(super) struct DelayedTopics {
     /// The bound and the horizon time of each topic.
     topics: BTreeMap<String, (Duration, i64)>,

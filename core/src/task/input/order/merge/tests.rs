@@ -1,30 +1,16 @@
 //! Compares the merge with a sort under arbitrary restarts, and tests the decoders on arbitrary bytes.
 
-use std::{io, rc::Rc};
+use std::rc::Rc;
 
 use proptest::{collection::vec, prelude::*, test_runner::RngSeed};
 
-use super::{
-    Checkpoint, ChunkStore, Merge, Stamp, StoredChunk,
-    stamp::{Content, Stamped, WriterId},
+use super::{Checkpoint, Content, Merge, Stamp, Stamped, WriterId};
+use crate::task::{
+    order::InMemory,
+    test_batch::{TestBatch, TestRecord},
 };
-use crate::task::test_batch::{TestBatch, TestRecord};
 
 const WRITERS: u16 = 3;
-
-struct InMemory;
-
-impl ChunkStore for InMemory {
-    fn put(self: Rc<Self>, chunk: Vec<u8>) -> io::Result<Box<dyn StoredChunk>> {
-        Ok(Box::new(chunk))
-    }
-}
-
-impl StoredChunk for Vec<u8> {
-    fn load(self: Box<Self>) -> io::Result<Vec<u8>> {
-        Ok(*self)
-    }
-}
 
 fn encode(partition: u16, stamp: Stamp, content: Content<'_>) -> Vec<u8> {
     let (mut out, writer) = (Vec::new(), WriterId { number: 0, partition });

@@ -1,19 +1,18 @@
 //! Runs a task's warm start: the task processes old records from a history topic, then switches to the live topic.
 //!
 //! The *cut-over* is the event time at which the history ends and the live topics begin. A *lane* is a group of inputs
-//! that are processed together by *stamp*, a record's position in time order (see `mod.rs`).
+//! that are processed together by *stamp*, a record's position in time order (see `order/mod.rs`).
 //!
 //! A history partition is an extra input in the lane of its source. Its stamps are before the cut-over. The stamps of
 //! the live partition start at the cut-over, so each task's event time reaches the cut-over even without a live record.
 
 use std::collections::BTreeMap;
 
-use super::{HistoryPhase, InputOrder, TaskOrder};
+use super::{HistoryPhase, TaskOrder};
 use crate::{
     cluster::TopicPartition,
-    dsl::topology::Topology,
     task::{
-        input::{Input, TaskLogs, partition::Feed},
+        input::{Input, TaskLogs, order::Part},
         operators::Operators,
     },
 };
@@ -30,6 +29,12 @@ pub(super) struct WarmStart {
     waiting: Vec<(InputWithEnd, Option<InputWithEnd>)>,
 }
 
+fn set_part(input: &mut Input, part: Part) {
+    if let Some(source) = input.order.source_mut() {
+        source.set_part(part);
+    }
+}
+
 impl TaskOrder {
     pub(crate) fn history_phase(&self) -> Option<HistoryPhase> {
         self.history_phase
@@ -41,31 +46,26 @@ impl TaskOrder {
         inputs: &mut [Input],
         ops: &mut Operators,
         logs: &mut TaskLogs,
-        topology: &Topology,
         ends: &BTreeMap<TopicPartition, i64>,
     ) {
-        let plan = topology.plan().history_plan();
+        let plan = self.topology.plan().history_plan();
         let Some(cut_over) = plan.cut_over else {
             return;
         };
-        let with_end_offset = |n: usize| Some((n, *ends.get(&inputs[n].partition)?));
+        let with_end_offset = |n: usize| Some((n, *ends.get(&inputs[n].buffer.partition)?));
         let (live, histories): (Vec<InputWithEnd>, Vec<InputWithEnd>) = (0..inputs.len())
             .filter_map(with_end_offset)
-            .partition(|(n, _)| plan.topics.contains(&inputs[*n].partition.topic));
+            .partition(|(n, _)| plan.topics.contains(&inputs[*n].buffer.partition.topic));
         let mut waiting = Vec::new();
         for &(n, end) in &live {
-            let has_same_source = |(other, _): &InputWithEnd| inputs[*other].source == inputs[n].source;
+            let has_same_source = |(other, _): &InputWithEnd| inputs[*other].buffer.source == inputs[n].buffer.source;
             let history = histories.iter().copied().find(has_same_source);
             let lane = self.lanes.iter_mut().find(|lane| lane.inputs.contains(&n));
             if let Some((lane, (history, _))) = lane.zip(history) {
                 lane.inputs.push(history);
-                inputs[history].feed = Feed::History;
+                set_part(&mut inputs[history], Part::History);
             }
-            let input = &mut inputs[n];
-            input.feed = Feed::AwaitsHistory { cut_over };
-            if let InputOrder::Source(source) = &mut input.order {
-                (source.time, source.max_fetched_ms) = (source.time.max(cut_over), source.max_fetched_ms.max(cut_over));
-            }
+            set_part(&mut inputs[n], Part::AwaitsHistory { cut_over });
             waiting.push(((n, end), history));
         }
         self.warm_start = Some(WarmStart {
@@ -95,7 +95,7 @@ impl TaskOrder {
         let emitting = ops.graph.is_emitting().then(|| self.collector.stamper().current());
         let mut stamps = self.lanes.iter().map(|lane| lane.promise).chain(held).chain(emitting);
         let has_passed = stamps.all(|stamp| stamp.time() >= warm_start.cut_over);
-        let is_past_overlap = |(n, end): &InputWithEnd| inputs[*n].position >= Some(*end);
+        let is_past_overlap = |(n, end): &InputWithEnd| inputs[*n].buffer.position >= Some(*end);
         let phase = has_passed.then(|| match warm_start.live.iter().all(is_past_overlap) {
             true => HistoryPhase::Done,
             false => HistoryPhase::Overlap,
@@ -124,22 +124,22 @@ impl TaskOrder {
             if let Some((n, end)) = history {
                 let input = &inputs[n];
                 if input.committed_offset() < Some(end) {
-                    logs.wants_commit |= input.position >= Some(end);
+                    logs.wants_commit |= input.buffer.position >= Some(end);
                     return true;
                 }
-                let time = input.partition_time;
-                inputs[live].partition_time = inputs[live].partition_time.max(time);
+                let time = input.buffer.partition_time;
+                inputs[live].buffer.partition_time = inputs[live].buffer.partition_time.max(time);
                 for lane in &mut self.lanes {
                     lane.inputs.retain(|other| *other != n);
                 }
             }
             let input = &mut inputs[live];
-            input.feed = Feed::AfterHistory { cut_over };
-            ops.graph.skip_input_before(input.source, cut_over, live_end);
+            set_part(input, Part::AfterHistory { cut_over });
+            ops.graph.skip_input_before(input.buffer.source, cut_over, live_end);
             if self.history_phase.is_none() {
                 // The ID of an async call depends on its record's offset. The live topic repeats the offsets of the
                 // history, so its records need new IDs.
-                ops.graph.calls().restart_log(&input.partition.topic, Some(0));
+                ops.graph.calls().restart_log(&input.buffer.partition.topic, Some(0));
             }
             false
         });

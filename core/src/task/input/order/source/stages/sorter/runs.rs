@@ -10,11 +10,10 @@ use std::{
     rc::Rc,
 };
 
-use super::super::{
-    Stamp,
-    queue::{CHUNK_BYTES, ChunkStore, Queue, QueuedRecord, decode, decode_position, encode},
+use crate::{
+    dsl::{engine::RawRecord, internal::Stamp},
+    task::input::order::queue::{CHUNK_BYTES, ChunkStore, Queue, QueuedRecord, decode, decode_position, encode},
 };
-use crate::dsl::engine::RawRecord;
 
 /// The size from which the buffer becomes a run of level 0.
 const BUFFER_BYTES: usize = 8 * CHUNK_BYTES;
@@ -24,7 +23,7 @@ const FAN_IN: usize = 8;
 const LAST_LEVEL: usize = 3;
 
 /// The time by which a record is sorted, and its offset.
-pub(super) type Position = (i64, i64);
+pub(crate) type Position = (i64, i64);
 
 /// A queue has room for one stamp, which here holds the sort time and the extracted timestamp.
 #[inline]
@@ -240,8 +239,11 @@ fn pop_from(mut run: PeekMut<'_, Run>, bytes: usize, store: &Rc<dyn ChunkStore>)
 mod tests {
     use std::{cell::Cell, collections::BTreeSet};
 
-    use super::{super::super::queue::FIXED_BYTES, *};
-    use crate::{dsl::engine::RawHeaders, task::order::StoredChunk};
+    use super::*;
+    use crate::{
+        dsl::engine::RawHeaders,
+        task::order::queue::{FIXED_BYTES, StoredChunk},
+    };
 
     /// Counts the bytes that could be on disk.
     #[derive(Default)]

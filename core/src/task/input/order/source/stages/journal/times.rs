@@ -1,14 +1,14 @@
 //! Records what an `event_time` function has returned for a source partition. Functions cannot be compared, so a promotion
 //! applies that of the new version to the same records.
-use super::{TimeChecksum, VersionMarks};
+use crate::task::format::marks::{TimeChecksum, VersionMarks};
 
 /// After this many records, the journal gets a marker with the checksum.
 const RECORDS_PER_MARKER: u32 = 256;
 
 pub(super) struct EventTimes {
     /// See [`VersionMarks::newest`].
-    pub(super) newest: (i64, i64),
-    pub(super) checksum: TimeChecksum,
+    newest: (i64, i64),
+    checksum: TimeChecksum,
     records_since_marker: u32,
 }
 
@@ -21,7 +21,10 @@ impl EventTimes {
         }
     }
 
-    /// Notes a record that can advance a clock, which it does before it is processed.
+    pub(super) fn add_marks(&self, marks: &mut VersionMarks) {
+        (marks.newest, marks.checksum) = (self.newest, self.checksum);
+    }
+
     pub(super) fn on_fetched(&mut self, offset: i64, time: i64) {
         if time > self.newest.1 {
             self.newest = (offset + 1, time);

@@ -1,0 +1,77 @@
+//! Finds until when a partition is active. It is while its highest timestamp advances. One that the clock has left far
+//! behind, such as a table with creation times or a feed that is always hours late, counts only while it catches up.
+
+use std::time::Duration;
+
+use super::{RECOVERABLE_MS, WAITS_WITHOUT_ADVANCE};
+use crate::clock::millis;
+
+#[derive(Default)]
+pub(super) struct Activity {
+    /// The highest timestamp at the last check.
+    newest_ms: i64,
+    advanced_at: Option<Duration>,
+    active_at: Option<Duration>,
+    /// How close the partition has come to real time since the clock has left it far behind.
+    least_lag_ms: Option<i64>,
+    /// Whether a sorted partition has had a record within its bound since the last check.
+    has_timely_record: bool,
+    pause: Duration,
+    wait: Duration,
+}
+
+impl Activity {
+    #[inline]
+    pub(super) fn on_timely_record(&mut self) {
+        self.has_timely_record = true;
+    }
+
+    pub(super) fn has_timely_record(&self) -> bool {
+        self.has_timely_record
+    }
+
+    /// Returns how long the partition's time had stalled when it was last taken for idle.
+    pub(super) fn pause(&self) -> Duration {
+        self.pause
+    }
+
+    /// Returns how long it may do so.
+    pub(super) fn wait(&self) -> Duration {
+        self.wait
+    }
+
+    pub(super) fn idle_from(&self) -> Option<Duration> {
+        self.active_at.map(|at| at.saturating_add(self.wait))
+    }
+
+    /// Returns the new [`idle_from`](Self::idle_from). The partition has reached `newest_ms`, and promised `complete_ms`.
+    pub(super) fn check(
+        &mut self,
+        (newest_ms, complete_ms): (i64, i64),
+        wait: Duration,
+        was_active: bool,
+        now: Duration,
+    ) -> Option<Duration> {
+        self.wait = wait;
+        let is_first = self.advanced_at.is_none();
+        let quiet = now.saturating_sub(*self.advanced_at.get_or_insert(now));
+        if !was_active {
+            self.pause = self.least_lag_ms.map_or(quiet, |_| quiet.max(self.pause));
+        }
+        let has_advanced = std::mem::replace(&mut self.newest_ms, newest_ms) < newest_ms;
+        let is_timely =
+            std::mem::take(&mut self.has_timely_record) && quiet < wait.saturating_mul(WAITS_WITHOUT_ADVANCE);
+        let lag_ms = millis(now) - newest_ms;
+        if complete_ms - newest_ms < RECOVERABLE_MS || complete_ms < 0 {
+            if has_advanced || is_timely || (is_first && (newest_ms > complete_ms || complete_ms < 0)) {
+                (self.active_at, self.least_lag_ms) = (Some(now), None);
+            }
+        } else if has_advanced && lag_ms.saturating_add(millis(wait)) < *self.least_lag_ms.get_or_insert(lag_ms) {
+            (self.active_at, self.least_lag_ms) = (Some(now), Some(lag_ms));
+        }
+        if has_advanced {
+            self.advanced_at = Some(now);
+        }
+        self.idle_from()
+    }
+}

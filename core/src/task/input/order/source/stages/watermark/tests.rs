@@ -1,0 +1,149 @@
+//! Tests each state and transition of the table in `mod.rs`.
+use super::*;
+
+const WAIT: Duration = Duration::from_secs(1);
+const NOW_MS: i64 = 1_700_000_000_000;
+
+fn watermark(bound: Option<Duration>) -> Watermark {
+    let rules = Rules {
+        bound,
+        is_exact: true,
+        ..Rules::default()
+    };
+    Watermark::new(rules, -1, NOW_MS)
+}
+
+fn looked_up(looked_up_at: Duration) -> IdleCheck {
+    IdleCheck {
+        looked_up_at,
+        max_delay: WAIT,
+        awaits_unsorted: true,
+        has_input_ended: false,
+    }
+}
+
+/// Returns for how many of 600 checks in a minute a partition is active, whose time at check `n` is `newest(n)`.
+fn active_checks(complete_ms: i64, newest: impl Fn(i64) -> i64) -> usize {
+    let mut watermark = Watermark::new(Rules::default(), 0, 0);
+    watermark.promise(complete_ms);
+    let is_active = |n: &i64| {
+        let now = Duration::from_millis(100 * n.unsigned_abs());
+        watermark.pass(newest(*n));
+        watermark.check_idleness(&looked_up(now), false, now);
+        watermark.is_active()
+    };
+    (0..600).filter(is_active).count()
+}
+
+#[test]
+fn partition_that_advances_is_active_at_any_pace() {
+    assert_eq!(active_checks(0, |n| 1 + n / 9), 600);
+    assert_eq!(active_checks(0, |_| 1), 10);
+    assert_eq!(active_checks(200_000, |n| 1 + 100 * n), 600);
+}
+
+#[test]
+fn partition_far_behind_the_clock_is_active_only_while_it_catches_up() {
+    assert_eq!(active_checks(1 << 40, |n| 100 * n), 0);
+    assert_eq!(active_checks(1 << 40, |n| 500 * (n / 5)), 0);
+    assert!(active_checks(1 << 40, |n| 300 * n) > 590);
+}
+
+#[test]
+fn wait_ends_only_with_a_later_lookup_and_then_the_horizon_applies() {
+    let mut watermark = watermark(None);
+    watermark.pass(NOW_MS);
+    assert!(!watermark.check_idleness(&looked_up(Duration::ZERO), false, WAIT));
+    assert!(watermark.check_idleness(&looked_up(WAIT), false, 9 * WAIT));
+    watermark.apply_horizon((NOW_MS + 500, 1), 1, None);
+    assert_eq!(
+        (watermark.waits_for(), watermark.complete_ms()),
+        (Wait::Record { until: 2 * WAIT }, NOW_MS - 1)
+    );
+    assert!(!watermark.check_idleness(&looked_up(2 * WAIT), false, 9 * WAIT));
+    watermark.apply_horizon((NOW_MS + 500, 1), 1, None);
+    assert_eq!(
+        (watermark.waits_for(), watermark.complete_ms()),
+        (Wait::Horizon, NOW_MS + 500)
+    );
+}
+
+#[test]
+fn sorted_partition_is_awaited_for_its_bound_and_while_it_rereads() {
+    let mut watermark = watermark(Some(5 * WAIT));
+    watermark.check_idleness(&looked_up(WAIT), true, WAIT);
+    assert_eq!(watermark.waits_for(), Wait::HeldRecords);
+    watermark.observe_held(NOW_MS);
+    watermark.check_idleness(&looked_up(WAIT), false, WAIT);
+    assert_eq!(watermark.waits_for(), Wait::Bound { until: 6 * WAIT });
+    let ended = IdleCheck {
+        has_input_ended: true,
+        ..looked_up(2 * WAIT)
+    };
+    watermark.check_idleness(&ended, false, 2 * WAIT);
+    assert_eq!(watermark.waits_for(), Wait::Horizon);
+}
+
+#[test]
+fn partition_is_reported_after_it_has_been_far_behind_for_long() {
+    let mut watermark = watermark(None);
+    let mut step = |time, wall_ms| {
+        watermark.pass(time);
+        watermark.set_wall_clock(wall_ms);
+        watermark.check_idleness(&looked_up(WAIT), false, WAIT);
+        watermark.apply_horizon((wall_ms, 1), 1, None);
+        (watermark.waits_for(), watermark.long_behind_at_ms())
+    };
+    let (since_ms, until) = (NOW_MS + 60_000, 2 * WAIT);
+    assert_eq!(step(NOW_MS, since_ms), (Wait::CatchUp { since_ms, until }, None));
+    assert_eq!(
+        step(NOW_MS + 1, since_ms + 31_000),
+        (Wait::CatchUp { since_ms, until }, Some(NOW_MS + 1))
+    );
+    assert_eq!(
+        step(since_ms + 30_000, since_ms + 32_000),
+        (Wait::Record { until }, None)
+    );
+}
+
+#[test]
+fn timestamps_in_seconds_hold_no_clock() {
+    let mut watermark = watermark(None);
+    watermark.pass(NOW_MS / 1_000);
+    watermark.check_idleness(&looked_up(WAIT), false, WAIT);
+    watermark.apply_horizon((NOW_MS, 1), 1, None);
+    assert_eq!(
+        (watermark.waits_for(), watermark.complete_ms()),
+        (Wait::Horizon, NOW_MS)
+    );
+}
+
+#[test]
+fn reports_alone_advance_a_written_topic_and_a_seal_limits_them() {
+    let rules = Rules {
+        has_written_by: true,
+        ..Rules::default()
+    };
+    let mut watermark = Watermark::new(rules, -1, NOW_MS);
+    watermark.observe_held(NOW_MS);
+    watermark.check_idleness(&looked_up(WAIT), false, WAIT);
+    watermark.apply_horizon((NOW_MS - 9, 2), 1, Some(-1));
+    assert_eq!(
+        (watermark.waits_for(), watermark.complete_ms()),
+        (Wait::Application, -1)
+    );
+    watermark.set_seal(Seal::Draining(NOW_MS - 5));
+    watermark.apply_horizon((NOW_MS, 2), 2, Some(-1));
+    assert_eq!(watermark.complete_ms(), NOW_MS - 5);
+    watermark.set_seal(Seal::Paused);
+    assert_eq!(watermark.waits_for(), Wait::Promotion);
+}
+
+#[test]
+fn timestamp_far_ahead_moves_no_stamp() {
+    let mut watermark = watermark(None);
+    assert_eq!(
+        [NOW_MS, NOW_MS + MAX_AHEAD_MS + 1, NOW_MS + 1].map(|time| watermark.pass(time)),
+        [NOW_MS, NOW_MS, NOW_MS + 1]
+    );
+}

@@ -1,0 +1,5 @@
+//! Tests the path of a source record through a whole [`Task`](super::Task).
+
+mod fixture;
+mod scenarios;
+mod seeded;
