@@ -88,6 +88,8 @@ fn assign(
 fn add_tasks(assignments: &mut [Instructions], group: &Group<'_>, tasks: &[Task<'_>], member_tasks: MemberTasks) {
     let inputs = |task: &Task<'_>| -> (TaskId, Vec<TopicPartition>) { (task.id, task.facts.inputs.clone()) };
     let by_id: BTreeMap<TaskId, &Task<'_>> = tasks.iter().map(|task| (task.id, task)).into_map();
+    let process_of = |member: usize| group.members.get(member).map(|member| member.process);
+    let mut waiting_processes = BTreeSet::new();
     for (task, member) in &member_tasks.active {
         let (Some(task), Some(assignment)) = (by_id.get(task), assignments.get_mut(*member)) else {
             continue;
@@ -96,6 +98,7 @@ fn add_tasks(assignments: &mut [Instructions], group: &Group<'_>, tasks: &[Task<
             assignment.active.push(inputs(task));
             continue;
         }
+        waiting_processes.extend(process_of(*member));
         if keeps_standby(group, task, *member) {
             assignment.standby.push(inputs(task));
         }
@@ -109,7 +112,13 @@ fn add_tasks(assignments: &mut [Instructions], group: &Group<'_>, tasks: &[Task<
         }
     }
     for (task, member) in &member_tasks.standby {
-        if let (Some(task), Some(assignment)) = (by_id.get(task), assignments.get_mut(*member)) {
+        let (Some(task), Some(assignment)) = (by_id.get(task), assignments.get_mut(*member)) else {
+            continue;
+        };
+        // A process that waits for a task starts no replica until the next generation. Otherwise it would then have
+        // state for the replica's task and none for the awaited one, and the two tasks would change places.
+        let waiting = process_of(*member).filter(|process| waiting_processes.contains(process));
+        if waiting.is_none_or(|process| task.progress.get(process).is_some_and(|progress| progress.on_disk)) {
             assignment.standby.push(inputs(task));
         }
     }

@@ -59,6 +59,15 @@ fn second_member_gets_its_half_after_revocation() {
 }
 
 #[test]
+fn second_member_takes_the_tasks_that_were_revoked_for_it_although_it_keeps_standbys() {
+    let mut world = with_second_member(World::new([subtopology(0, 4, Some(100))]).with_standbys(1));
+    let (rebalances, plan) = world.rebalance();
+    assert_eq!(active(&plan.instructions["002-0"]), [task(0, 2), task(0, 3)]);
+    assert_eq!(standby(&plan.instructions["002-0"]), [task(0, 0), task(0, 1)]);
+    assert_eq!(rebalances, 2);
+}
+
+#[test]
 fn max_warmup_replicas_limits_the_tasks_moved_per_rebalance() {
     let mut world = with_second_member(World::new([subtopology(0, 8, LONG_LOG)]));
     for moved in [0, 2, 4] {

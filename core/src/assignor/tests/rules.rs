@@ -69,8 +69,10 @@ pub(super) fn check_plan(world: &World, plan: &Plan) {
                 "{task:?} runs where its state is not"
             );
             let standby_count = counts[task] - 1;
-            assert!(standby_count >= wanted, "{task:?} has {standby_count} standbys");
-            warmups += standby_count - wanted;
+            // While a task is withheld, new replicas may wait for the rebalance that follows at once.
+            let is_complete = standby_count >= wanted || running.len() < world.tasks.len();
+            assert!(is_complete, "{task:?} has {standby_count} standbys");
+            warmups += standby_count.saturating_sub(wanted);
         }
     }
     assert!(warmups <= world.settings.warmups, "{warmups} warm-ups");
