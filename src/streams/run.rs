@@ -82,7 +82,7 @@ impl KafkaStreamsBuilder {
         };
         tokio::select! {
             () = signal => app.close(options).await,
-            () = app.state.wait_until(|s| s.state().is_final()) => app.error().map_or(Ok(()), Err),
+            () = app.state.wait_until(|s| s.state().is_final()) => app.outcome().await,
         }
     }
 }

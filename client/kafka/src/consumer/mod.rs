@@ -163,7 +163,9 @@ impl Consumer for NativeConsumer {
     }
 
     fn unassign(&mut self, partition: &TopicPartition) {
-        if let Some(assigned) = self.partitions.remove(partition) {
+        if let Some(mut assigned) = self.partitions.remove(partition) {
+            // Only an error outlasts the assignment. A response may be overdue because this process was frozen.
+            assigned.waiting_since = assigned.waiting_since.filter(|_| assigned.last_error.is_some());
             assigned.report_health(partition, &self.failures, Instant::now());
         }
         if !self.partitions.keys().any(|other| other.topic == partition.topic) {

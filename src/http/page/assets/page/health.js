@@ -90,7 +90,12 @@ function* ofTasks(app) {
   if (unknown) {
     const allRespond = app.reporting.length === app.instances.length;
     const hint = allRespond ? " (unassigned, or on an instance without application_server)" : "";
-    yield finding("warn", `No instance reports ${plural(unknown.length, "task")}`, names(unknown) + hint);
+    const isMoving = app.instances.some((instance) => condition(instance).severity === "busy");
+    yield finding(
+      isMoving ? "busy" : "warn",
+      `No instance reports ${plural(unknown.length, "task")}`,
+      names(unknown) + hint,
+    );
   }
   if (behind) {
     const delay = duration(backlog(behind, true).delay.value);
