@@ -15,6 +15,7 @@ use crate::{
         topology::Topology,
     },
     task::{
+        order::Awaited,
         task_name,
         waits::{Cause, Unchanged, Wait},
     },
@@ -91,7 +92,7 @@ fn reason(cause: Cause, names: &str) -> (&'static str, String) {
             PARTITION,
             format!("a producer's open transaction hides records in {names}"),
         ),
-        Cause::Order => (PARTITION, format!("an earlier record may still arrive from {names}")),
+        Cause::Order(_) => (PARTITION, format!("an earlier record may still arrive from {names}")),
         Cause::EmptyPartition => (PARTITION, format!("there is no new record in {names}")),
         Cause::StaleVersions => (PARTITION, format!("a versioned global table is incomplete for {names}")),
         Cause::FutureVersions => (
@@ -118,15 +119,20 @@ fn advice(cause: Cause, config: &StreamsConfig, topology: &Topology) -> String {
         Cause::UpstreamTransaction => {
             "lower that producer's commit interval, or its transaction.timeout.ms in case it crashes".into()
         }
-        Cause::Order if topology.event_time().may_use_broker_time() => {
-            "an idle partition is awaited for EventTime::max_delay (1s, or 20ms on Apache Kafka if the source topics have \
-             message.timestamp.type=LogAppendTime and compression.type=producer), and a task until it runs and commits"
-                .into()
-        }
-        Cause::Order => format!(
-            "an idle partition is awaited for EventTime::max_delay ({:?}), and a task until it runs and commits",
-            topology.event_time().producer_delay()
+        Cause::Order(idle @ Awaited::IdlePartition) if topology.event_time().may_use_broker_time() => format!(
+            "{idle} (1s, or 20ms on Apache Kafka if the source topics have message.timestamp.type=LogAppendTime and \
+             compression.type=producer)"
         ),
+        Cause::Order(idle @ Awaited::IdlePartition) => format!("{idle} ({:?})", topology.event_time().producer_delay()),
+        Cause::Order(Awaited::Task) if topology.plan().order_plan().sort_bounds.is_empty() => {
+            let idle = advice(Cause::Order(Awaited::IdlePartition), config, topology);
+            format!("{}: {idle}", Awaited::Task)
+        }
+        Cause::Order(Awaited::Application) => format!(
+            "the application in written_by has not passed it: {}",
+            Awaited::Application
+        ),
+        Cause::Order(awaited) => awaited.to_string(),
         Cause::EmptyPartition => format!("lower max_task_idle ({:?})", config.max_task_idle.unwrap_or_default()),
         Cause::StaleVersions => {
             "check that its topic is readable and has no open transaction, or raise the lead time of \

@@ -65,7 +65,7 @@ pub(super) struct Plan {
     pub(super) topology: Topology,
     pub(super) application_id: Arc<str>,
     pub(super) partitions: Partitions,
-    /// All topics. The source topics come first, in declaration order.
+    /// All topics. The source topics come first, in the order that breaks ties.
     pub(super) topics: Vec<Topic>,
     by_name: FxHashMap<Arc<str>, usize>,
     /// The lanes of `Topology::order_plan`, followed by one lane for each sub-topology that is not in that plan.

@@ -35,7 +35,7 @@ pub(super) struct Outcome {
 pub(super) struct Rounds<'scope> {
     resources: &'scope Resources,
     plan: &'scope Plan,
-    /// The inputs, in declaration order.
+    /// The inputs, in the order that breaks ties.
     readers: Vec<ReaderThread<'scope>>,
     /// The outputs, each with its rows of the current round.
     writers: Vec<(WriterThread<'scope>, Vec<Run>)>,

@@ -12,7 +12,7 @@ use crate::{
     serde::SharedSerde,
     stream::{KStream, factory},
     table::KTable,
-    topology::{GraphNode, JoinTopic, Operator, Step, TopologyWriter, operator::Time},
+    topology::{GraphNode, JoinTopic, Operator, Step, TableRead, TopologyWriter, operator::Time},
 };
 
 use super::{
@@ -278,8 +278,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
                 buffer.write(name, &view.stores, writer);
             }
             view.stores.iter().for_each(|store| writer.connect(name, store));
-            let stated = own_updates.map(|own| (name.clone(), Some(own)));
-            writer.own_updates.extend(stated);
+            writer.table_reads.push(TableRead::new(name.clone(), own_updates));
             writer.copartition(&copartitioned);
         };
         let mut node = GraphNode::new(name.clone(), Step::Other, write);

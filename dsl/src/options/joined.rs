@@ -77,7 +77,7 @@ impl<K: 'static, V: 'static> Joined<K, V> {
         }
     }
     /// Buffers records until stream time has advanced by `grace`, so that they can match table updates that arrive
-    /// late. The table must retain history for at least as long; see
+    /// late. A row with a later timestamp than the record is not found. The table must retain history for at least as long; see
     /// [`Materialized::versioned`](crate::options::Materialized::versioned). By default, records are joined
     /// immediately. Kafka Streams: `Joined.withGracePeriod`.
     ///
@@ -114,6 +114,9 @@ impl<K: 'static, V: 'static> Joined<K, V> {
     /// record or due work. If they fork in its task, they are those of the record at the fork. The option moves one
     /// branch or topic ahead of the other, which also applies to other operators on them. `build()` rejects options
     /// that contradict each other, and `Excluded` for a stream of the table's updates.
+    ///
+    /// If the table has other sources than the stream, an exact topology reads its rows before the records with the same
+    /// timestamp. `Excluded` waives that, which resolves two joins that need opposite orders.
     ///
     /// ```
     /// # use millstream_dsl::internal::millstream;

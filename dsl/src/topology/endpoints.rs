@@ -15,7 +15,7 @@ pub struct SourceTopic {
 millstream_record::opaque_debug!(SourceTopic);
 
 impl<'a> TopologyPlan<'a> {
-    /// Returns the source topics in declaration order.
+    /// Returns the source topics, in the order that breaks ties between equal timestamps.
     pub fn source_topics(self) -> Vec<SourceTopic> {
         let nodes = self.0.inner.nodes.iter().enumerate();
         let topics =
@@ -28,7 +28,11 @@ impl<'a> TopologyPlan<'a> {
             },
             topic,
         };
-        topics.map(source).collect()
+        let (mut sources, order) = (Vec::from_iter(topics.map(source)), self.order_plan());
+        if order.has_moved_tables {
+            sources.sort_by_key(|source| order.sources.iter().position(|own| *own == source.topic));
+        }
+        sources
     }
 
     /// Returns pairs of a dead-letter topic and a source topic or pattern, for the sources that set `dead_letters`.

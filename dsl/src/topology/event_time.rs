@@ -12,7 +12,8 @@ use std::time::Duration;
 ///
 /// A reader cannot know whether a slow writer still has an older record, unless that writer says so. Each source record
 /// therefore gets a *stamp*: the highest timestamp of its partition so far. Ties are broken by the order in which the
-/// sources were declared, then by partition and offset. So declare a table before the stream that is joined with it.
+/// sources were declared, then by partition and offset. In an exact topology, the sources of a joined table move before
+/// those of its stream, unless the two share one. In any other, declare the table first.
 /// Disorder within a source partition is kept, unless the source has `Consumed::sort_within`. Its stamp is then the
 /// record's own timestamp, but at least the highest one minus the bound.
 ///

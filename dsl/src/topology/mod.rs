@@ -61,6 +61,7 @@ use crate::engine::ProcessorWrapper;
 pub use crate::engine::{InternalTopic, OffsetReset, TopicRef};
 pub use crate::stream::TopologyBuilder;
 pub use analysis::own_updates::OwnUpdates;
+pub(crate) use analysis::own_updates::TableRead;
 pub(crate) use analysis::{
     changelog_order::ChangelogOrder,
     keyed_inputs::KeyedInputs,

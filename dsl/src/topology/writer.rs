@@ -56,8 +56,7 @@ pub(crate) struct TopologyWriter {
     pub(crate) accepted: Vec<super::Risk>,
     pub(crate) global_stores: Vec<StoreBuilder>,
     pub(crate) copartitioned: Vec<Copartition>,
-    /// The nodes that read a table for a join and state `own_updates`, or may have to.
-    pub(crate) own_updates: Vec<(Arc<str>, Option<super::OwnUpdates>)>,
+    pub(crate) table_reads: Vec<super::TableRead>,
     pub(crate) requests: Vec<super::requests::RequestSource>,
     pub(crate) request_plan: crate::engine::requests::RequestPlan,
     pub(crate) config: TopologyConfig,

@@ -28,8 +28,7 @@ pub(super) const FINGERPRINT_TAG: &str = "millstream.topology";
 /// The status code that the leader sends to a member that it excludes because of its topology. The brokers' status
 /// codes are small, so they cannot collide with it.
 const STATUS_EXCLUDED: i8 = 100;
-const TOPOLOGY_DIFFERS: &str =
-    "its sub-topologies differ in their order, source topics, repartition topics or logged stores";
+const TOPOLOGY_DIFFERS: &str = "its sub-topologies differ in their order, source topics, repartition topics or logged stores, or it orders equal timestamps differently";
 
 /// The topics of each sub-topology in this version.
 pub(crate) struct Compatibility {
@@ -73,6 +72,15 @@ impl Compatibility {
                     .into_set(),
             );
         }
+        // A stamp has the rank of its source topic, so members must agree on ranks that a join has changed.
+        let order = topology.plan().order_plan();
+        let ranked =
+            (order.sources.iter()).filter(|topic| order.has_moved_tables && !matches!(topic, TopicRef::Internal(_)));
+        lines.extend(
+            ranked
+                .enumerate()
+                .map(|(rank, topic)| format!("rank {rank} {}\n", topic.name())),
+        );
         let hash: [u8; 32] = Sha256::digest(lines.into_iter().collect::<String>()).into();
         let number = u64::from_be_bytes(hash.first_chunk().copied().unwrap_or_default());
         Self {

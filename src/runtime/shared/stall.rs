@@ -79,7 +79,7 @@ impl Stall {
 
     /// Adds to `other` the tasks that have waited too long for an upstream task of an ordered repartition topic.
     fn with_blocked_tasks(other: Option<Self>, mut blocked: Vec<BlockedTask>) -> Option<Self> {
-        blocked.retain(|wait| wait.lasting > STALL_THRESHOLD);
+        blocked.retain(|wait| wait.lasting.saturating_sub(wait.expected) > STALL_THRESHOLD);
         blocked.sort_by_key(|wait| std::cmp::Reverse(wait.lasting));
         let mut stall = other.or_else(|| Some(Self::new(blocked.first()?.lasting, WRITER)))?;
         stall.holdups = blocked;

@@ -6,6 +6,7 @@ mod duplicates;
 mod guarantees;
 mod lateness;
 mod outputs;
+mod ties;
 
 use std::time::Duration;
 

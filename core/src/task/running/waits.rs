@@ -9,7 +9,7 @@ use super::{Blocked, Task};
 use crate::{
     cluster::internal::Consumer,
     dsl::{engine::TopicRef, internal::Held},
-    task::input::Input,
+    task::input::{Input, order::Awaited},
 };
 
 /// Shorter waits are not reported. This exceeds the default of `EventTime::max_delay`.
@@ -20,7 +20,7 @@ pub const MIN_WAIT: Duration = Duration::from_secs(2);
 pub enum Cause {
     UpstreamTransaction,
     /// An earlier record may still arrive in an ordered topology.
-    Order,
+    Order(Awaited),
     /// `max_task_idle` has not passed.
     EmptyPartition,
     /// A versioned global table has not been read to its end.
@@ -185,7 +185,7 @@ fn wait_for_partition(task: &Task, now: Duration) -> Option<Wait> {
             .find(|input| input.partition().topic == blocked.topic)?;
         return Some(Wait {
             writer: blocked.writer,
-            ..Wait::of_input(Cause::Order, input)
+            ..Wait::of_input(Cause::Order(blocked.awaited), input)
         });
     }
     let is_awaited = |input: &&Input| input.is_awaited(now);

@@ -14,7 +14,7 @@ pub struct Stamp(u128);
 impl Stamp {
     pub const MAX: Self = Self(u128::MAX);
 
-    /// Returns the bits that name a source partition. `topic` is an index in declaration order.
+    /// Returns the bits that name a source partition. `topic` is an index into `OrderPlan::sources`.
     pub fn origin(topic: usize, partition: i32) -> u64 {
         ((((topic + 1).min(1023) as u64) << 16) | u64::from(partition as u16)) << OFFSET_BITS
     }

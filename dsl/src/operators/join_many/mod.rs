@@ -145,8 +145,12 @@ impl<K: 'static, V: 'static> KStream<K, V> {
         let write = move |_: &Arc<str>, parents: &[Arc<str>], writer: &mut TopologyWriter| {
             let Some(view) = &view else { return };
             join.write_stream_side(parents, writer);
-            let lookup = join.write_table_side(view, &table_sources, writer);
-            writer.own_updates.push((lookup, own_updates));
+            let node = join.write_table_side(view, &table_sources, writer);
+            writer.table_reads.push(crate::topology::TableRead {
+                node,
+                own_updates,
+                needs_option: true,
+            });
             join.write_result(writer);
         };
         let mut node = GraphNode::new(name.clone(), Step::ChangesValues, write);

@@ -10,6 +10,7 @@
 //! - `changelog_order` orders the changelogs from downstream to upstream, for at-least-once.
 //! - `outputs` finds the tasks that write each output topic, and how far its timestamps can be behind them.
 //! - `own_updates` reorders the children of a fork or the topics of a lane.
+//! - `ties` orders the source topics for records with equal timestamps.
 //! - `exact_rules` derives the rules that an exact topology applies at run time.
 pub(crate) mod changelog_order;
 mod clocks;
@@ -22,6 +23,7 @@ pub(crate) mod ordering;
 pub(crate) mod outputs;
 pub(super) mod own_updates;
 pub(crate) mod routes;
+mod ties;
 pub(crate) mod time_dependence;
 pub(super) mod time_flow;
 
@@ -69,6 +71,9 @@ impl Checked {
         let time = TimeFlow::new(&writer.nodes, &writer.stores, &flows);
         let (mut order, lanes, conflicts) = ordering::plan(writer, &groups, &time);
         own_updates::apply(writer, &mut order, &lanes);
+        if let Some(sources) = ties::reorder(writer, &order.sources) {
+            (order.sources, order.has_moved_tables) = (sources, true);
+        }
         let checked = Self {
             groups,
             flows,

@@ -28,8 +28,10 @@ const ORDERED_TOPIC_PREFIX: &str = "ordered-";
 /// What the runtime needs to order a topology. Empty without ordering. Not a stable interface.
 #[derive(Clone, Debug, Default)]
 pub struct OrderPlan {
-    /// All source topics in declaration order, which breaks ties between equal timestamps.
+    /// All source topics, in the order that breaks ties between equal timestamps.
     pub sources: Vec<TopicRef>,
+    /// Whether that differs from the order of declaration.
+    pub has_moved_tables: bool,
     pub lanes: Vec<Lane>,
     pub writers: Vec<Writer>,
     pub sort_bounds: SortBounds,

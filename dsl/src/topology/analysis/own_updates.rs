@@ -2,7 +2,7 @@
 //!
 //! The two paths from that cause enter the table's task through different topics, or fork within the task. The order of
 //! the topics in their lane decides in the first case, and that of the fork's children in the second.
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, sync::Arc};
 
 use crate::{
     ordered::IntoOrdered,
@@ -25,6 +25,34 @@ pub enum OwnUpdates {
     Excluded,
 }
 
+/// A node that reads a table for a join.
+#[derive(Clone)]
+pub(crate) struct TableRead {
+    pub(crate) node: Arc<str>,
+    pub(crate) own_updates: Option<OwnUpdates>,
+    /// Whether it must state that option if its records can update the table.
+    pub(crate) needs_option: bool,
+}
+
+impl TableRead {
+    pub(crate) fn new(node: Arc<str>, own_updates: Option<OwnUpdates>) -> Self {
+        Self {
+            node,
+            own_updates,
+            needs_option: false,
+        }
+    }
+}
+
+/// Returns the nodes that write the stores of a lookup.
+pub(super) fn table_writers(nodes: &Nodes, lookup: usize) -> impl Iterator<Item = usize> {
+    let owners = nodes[lookup]
+        .stores
+        .iter()
+        .filter_map(|store| store_owner(nodes, store));
+    owners.flat_map(|owner| operator_parts(nodes, owner))
+}
+
 const IMPOSSIBLE: &str = "own_updates cannot be applied: the stream consists of the table's updates, or shares a branch or \
     a topic with another join that needs the opposite order; join a separate branch of the table's input";
 
@@ -37,11 +65,7 @@ struct Paths {
 
 impl Paths {
     fn of(nodes: &Nodes, lookup: usize) -> Self {
-        let owners = nodes[lookup]
-            .stores
-            .iter()
-            .filter_map(|store| store_owner(nodes, store));
-        let writers = Vec::from_iter(owners.flat_map(|owner| operator_parts(nodes, owner)));
+        let writers = Vec::from_iter(table_writers(nodes, lookup));
         let related = |own: &[usize], other: &[usize]| {
             let causes = with_reachable(other.to_vec(), |n| parents(nodes, n));
             let in_task = depth_first_upstream(nodes, own.to_vec()).into_iter();
@@ -99,7 +123,12 @@ pub(crate) fn has_own_updates(nodes: &Nodes, lookup: usize) -> bool {
 
 pub(super) fn apply(writer: &mut TopologyWriter, order: &mut OrderPlan, lanes: &[Option<usize>]) {
     let mut stated = Vec::new();
-    for (name, own) in writer.own_updates.clone() {
+    for TableRead {
+        node: name,
+        own_updates: own,
+        ..
+    } in writer.table_reads.clone()
+    {
         let Some(&lookup) = writer.by_name.get(&name) else {
             continue;
         };

@@ -37,7 +37,10 @@ pub(super) fn cache(plan: &Plan<'_>, store: &StoreBuilder) -> Option<Hazard> {
 
 pub(super) fn own_updates(plan: &Plan<'_>, lookup: usize) -> Option<Hazard> {
     let name = &plan.nodes[lookup].name;
-    (plan.writer.own_updates.contains(&(name.clone(), None)) && has_own_updates(plan.nodes, lookup)).then(|| {
+    let mut reads = plan.writer.table_reads.iter();
+    (reads.any(|read| read.node == *name && read.needs_option && read.own_updates.is_none())
+        && has_own_updates(plan.nodes, lookup))
+    .then(|| {
         let text = format!(
             "{name} joins a table that derives from the same input; state whether a record sees its own updates, with \
              `Joined::named(..).own_updates(OwnUpdates::Included)` or `OwnUpdates::Excluded`"

@@ -18,7 +18,7 @@ pub mod replay;
 mod source;
 mod task;
 
-pub use blocked::BlockedTask;
+pub use blocked::{Awaited, BlockedTask};
 pub use completion::Completion;
 pub(super) use input::InputOrder;
 pub use messages::{Horizon, Horizons, IdleCheck, MarkerTargets, Promise, ReportedPromises, SendLimit};

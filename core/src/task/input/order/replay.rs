@@ -38,7 +38,7 @@ pub struct SourceStamps {
 }
 
 impl SourceStamps {
-    /// `rank` is the position of the topic in declaration order.
+    /// `rank` is the position of the topic in the order that breaks ties.
     pub fn new(rank: usize, partition: i32, wall_ms: i64) -> Self {
         let origin = Stamp::origin(rank, partition);
         Self {

@@ -5,7 +5,10 @@ use std::time::Duration;
 use super::fixture::{Driven, LIVE, MAX_DELAY, Site};
 use crate::{
     dsl::internal::mutants::inject,
-    task::order::version::{EntryKind, Step},
+    task::order::{
+        Awaited,
+        version::{EntryKind, Step},
+    },
 };
 
 /// The bound of `sort_within`. It exceeds `MAX_DELAY`, so a partition is awaited that long.
@@ -81,14 +84,15 @@ fn a_record_exactly_at_the_bound_keeps_its_partition_active() {
 #[test]
 fn a_partition_is_active_while_it_rereads_its_held_records() {
     let scenario = |site: &mut Site, driven: &mut Driven| {
-        site.write(&[0, 9_000]);
+        // The last released record is far behind the promise, so the partition looks like one that the clock has passed.
+        site.write(&[0, 609_000]);
         driven.settle();
         // This horizon is from before the held record, and is known before the first fetch.
         driven.restart();
-        driven.horizon_after(Duration::ZERO, 60_000, 1);
+        driven.horizon_after(Duration::ZERO, 660_000, 1);
         driven.advance();
         driven.settle();
-        site.write(&[8_000, 20_000]);
+        site.write(&[608_000, 620_000]);
         driven.settle();
     };
     check("RereadingTakenForIdle", scenario, &[0, 2, 1]);
@@ -112,4 +116,25 @@ fn a_restart_in_a_promotion_takes_no_record_after_the_seal() {
     };
     assert_eq!(run(None), [vec![0, 1], vec![2]]);
     assert_ne!(run(Some("RecordTakenAfterSeal")), run(None));
+}
+
+#[test]
+fn a_wait_names_its_cause_and_is_expected_only_for_the_bound() {
+    let wait = |time, (waited, horizon, end)| {
+        let mut site = Site::new();
+        let mut driven = site.open(LIVE, BOUND_MS);
+        site.write(&[time]);
+        driven.settle();
+        driven.horizon_after(waited, horizon, end);
+        driven.settle();
+        let blocked = driven.task().describe_blocked(Duration::ZERO).unwrap();
+        (blocked.awaited, blocked.expected)
+    };
+    assert_eq!(wait(0, (MAX_DELAY, 0, 1)), (Awaited::Bound(BOUND), 2 * BOUND));
+    assert_eq!(
+        wait(0, (MAX_DELAY, 60_000, 1)),
+        (Awaited::LaggingPartition, Duration::ZERO)
+    );
+    assert_eq!(wait(0, (BOUND, 60_000, 2)), (Awaited::End, Duration::ZERO));
+    assert_eq!(wait(3_660_000, (BOUND, 0, 1)), (Awaited::WallClock, Duration::ZERO));
 }

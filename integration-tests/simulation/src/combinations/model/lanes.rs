@@ -51,6 +51,58 @@ pub(super) fn of_nodes(plan: &Plan) -> Vec<usize> {
         .collect()
 }
 
+/// Returns the sources in the order of their records with equal timestamps, or `None` if joins need opposite orders.
+///
+/// As the manual says: the order of declaration, but under `exact()` a joined table's sources move before its stream's.
+pub(super) fn tie_order(plan: &Plan) -> Option<Vec<usize>> {
+    let mut before = BTreeSet::new();
+    for node in plan.nodes.iter().filter(|_| plan.exact.is_some()) {
+        if matches!(
+            node.op,
+            Op::Lookup {
+                grace: None | Some(0),
+                ..
+            } | Op::ManyRows { sees_own: true }
+        ) {
+            let [stream, table] = [0, 1].map(|side| carrying_sources(plan, node.inputs[side]));
+            let pairs = table
+                .iter()
+                .flat_map(|table| stream.iter().map(|stream| (*table, *stream)));
+            before.extend(pairs.filter(|_| stream.is_disjoint(&table)));
+        }
+    }
+    let mut order = Vec::new();
+    for source in plan.sources() {
+        while !order.contains(&source) {
+            let missing = |of: &usize| {
+                Some(
+                    before
+                        .iter()
+                        .find(|(table, stream)| stream == of && !order.contains(table))?
+                        .0,
+                )
+            };
+            let chain = Vec::from_iter(std::iter::successors(Some(source), missing).take(plan.nodes.len() + 1));
+            order.push(*chain.last().filter(|_| chain.len() <= plan.nodes.len())?);
+        }
+    }
+    Some(order)
+}
+
+/// Returns the sources whose records cause those of node `n`.
+fn carrying_sources(plan: &Plan, n: usize) -> BTreeSet<usize> {
+    let node = &plan.nodes[n];
+    let inputs = node
+        .inputs
+        .iter()
+        .take(if node.op.only_reads_table() { 1 } else { usize::MAX });
+    let own = node.inputs.is_empty().then_some(n);
+    inputs
+        .flat_map(|input| carrying_sources(plan, *input))
+        .chain(own)
+        .collect()
+}
+
 /// Returns whether the records of node `n` return to their task through a topic, which is then an input of its own.
 pub(super) fn makes_round_trip(plan: &Plan, n: usize) -> bool {
     let is_by_id = matches!(plan.nodes[n].op, Op::Deduplicate { id, .. } if id != Identity::PerKey);

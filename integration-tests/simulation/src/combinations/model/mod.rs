@@ -138,7 +138,9 @@ pub(super) fn stamped_input(plan: &Plan) -> Vec<(i64, i32, Input)> {
         (*time, partition, *input)
     };
     let mut stamped_input: Vec<_> = plan.input.iter().map(stamp).collect();
-    stamped_input.sort_by_key(|(time, partition, input)| (*time, input.source, *partition));
+    let ties = lanes::tie_order(plan).unwrap_or_default();
+    let rank = |source| ties.iter().position(|own| *own == source);
+    stamped_input.sort_by_key(|(time, partition, input)| (*time, rank(input.source), *partition));
     stamped_input
 }
 
@@ -154,6 +156,7 @@ pub(super) fn run_whole(plan: &Plan) -> Option<Results> {
 }
 
 fn run_within(plan: &Plan, max_steps: usize) -> Option<Results> {
+    lanes::tie_order(plan)?;
     let mut model = Model {
         plan,
         children: vec![Vec::new(); plan.nodes.len()],

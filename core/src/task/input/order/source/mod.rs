@@ -25,7 +25,8 @@ pub(in crate::task::input) use stages::{
 };
 
 use super::{
-    messages::{Horizon, IdleCheck, Rules},
+    blocked::Awaited,
+    messages::{Horizon, IdleCheck, Rules, Wait},
     queue::ChunkStore,
 };
 use crate::{
@@ -136,6 +137,24 @@ impl OrderedSource {
         self.feed.set_part(part);
         if let Part::AwaitsHistory { cut_over } = part {
             self.watermark.start_at(cut_over);
+        }
+    }
+
+    /// Returns why the partition holds back a record with this time.
+    pub(super) fn awaited(&self, buffer: &Buffer, record_ms: Option<i64>) -> Awaited {
+        let rules = self.watermark.rules();
+        match self.watermark.waits_for() {
+            Wait::Promotion => Awaited::Promotion,
+            Wait::Application => Awaited::Application,
+            Wait::CatchUp { .. } => Awaited::LaggingPartition,
+            Wait::HeldRecords => Awaited::End,
+            _ if !buffer.lag_is_zero() || self.watermark.has_pending_horizon() => Awaited::End,
+            Wait::Horizon if rules.is_exact && record_ms.is_some_and(|ms| !self.watermark.is_trusted(ms)) => {
+                Awaited::WallClock
+            }
+            Wait::Record { .. } | Wait::Bound { .. } | Wait::Horizon => {
+                (rules.bound.filter(|bound| !bound.is_zero())).map_or(Awaited::IdlePartition, Awaited::Bound)
+            }
         }
     }
 

@@ -10,13 +10,16 @@ use super::{InputOrder, OrderedSource, Stamp, TaskOrder};
 use crate::{
     clock::{Now, before},
     cluster::{TaskId, internal::Consumer},
-    dsl::internal::{SinkIndex, SourceIndex, TaskGraph, mutants::is_injected},
+    dsl::{
+        internal::{SinkIndex, SourceIndex, TaskGraph, mutants::is_injected},
+        topology::EventTime,
+    },
     error::Result,
     task::{
         format::stamp::Content,
         input::{
             Input, Inputs,
-            order::{BlockedTask, Horizon, IdleCheck, MarkerTargets},
+            order::{Awaited, BlockedTask, Horizon, IdleCheck, MarkerTargets},
         },
         operators::{Operators, task_name},
         output::SinkWriter,
@@ -163,18 +166,37 @@ impl TaskOrder {
         }
     }
 
+    /// A record can wait for twice the bound: once for the horizon, and once until its partition is idle.
+    fn expected_wait(&self, awaited: Awaited) -> Duration {
+        let bound = match awaited {
+            Awaited::Bound(bound) => Some(bound),
+            Awaited::IdlePartition | Awaited::Task => {
+                self.topology.plan().order_plan().sort_bounds.values().copied().max()
+            }
+            _ => return Duration::ZERO,
+        };
+        let delay = (self.topology.event_time().producer_delay()).saturating_sub(EventTime::default().producer_delay());
+        bound.unwrap_or_default().max(delay).saturating_mul(2)
+    }
+
     pub(crate) fn describe_blocked(&self, inputs: &[Input], ops: &Operators, now: Duration) -> Option<BlockedTask> {
         let blocked = self.lanes.iter().filter_map(|lane| Some((lane, lane.blocked?)));
         let (lane, (bound, since)) = blocked.min_by_key(|(_, (_, since))| *since)?;
         let input = &inputs[*lane.inputs.get(bound.input)?];
-        let (topic, wait) = (
-            input.buffer.topic(&ops.graph)?,
-            input.order.source().map(|source| source.watermark().waits_for()),
-        );
-        tracing::trace!(task = &*ops.name, topic = &**topic.name(), ?wait, "records are blocked");
+        let topic = input.buffer.topic(&ops.graph)?;
+        let times = lane.inputs.iter().map(|n| &inputs[*n]);
+        let record_ms = times
+            .filter_map(|input| input.order.next_time().or(input.buffer.head_timestamp()))
+            .min();
         let upstream = self.topology.subtopologies().iter().find(|s| s.sinks.contains(topic));
         let upstream = upstream.filter(|_| matches!(&input.order, InputOrder::Merge(merge) if merge.is_ready()));
+        let awaited = match input.order.source() {
+            Some(source) => source.awaited(&input.buffer, record_ms),
+            None => upstream.map_or(Awaited::End, |_| Awaited::Task),
+        };
         Some(BlockedTask {
+            awaited,
+            expected: self.expected_wait(awaited),
             task: ops.name.clone(),
             topic: input.buffer.partition.topic.clone(),
             writer: upstream.map(|s| task_name(TaskId::new(s.id, bound.writer.partition.into())).into()),

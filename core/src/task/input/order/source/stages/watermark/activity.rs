@@ -1,5 +1,6 @@
 //! Finds until when a partition is active. It is while its highest timestamp advances. One that the clock has left far
 //! behind, such as a table with creation times or a feed that is always hours late, counts only while it catches up.
+//! If its first record was that far behind, it is a back-fill, which does not count at all.
 
 use std::time::Duration;
 
@@ -16,11 +17,20 @@ pub(super) struct Activity {
     least_lag_ms: Option<i64>,
     /// Whether a sorted partition has had a record within its bound since the last check.
     has_timely_record: bool,
+    /// Whether it has had a record that was not far behind, or any before the task was opened.
+    was_live: bool,
     pause: Duration,
     wait: Duration,
 }
 
 impl Activity {
+    pub(super) fn new(was_live: bool) -> Self {
+        Self {
+            was_live,
+            ..Self::default()
+        }
+    }
+
     #[inline]
     pub(super) fn on_timely_record(&mut self) {
         self.has_timely_record = true;
@@ -63,10 +73,14 @@ impl Activity {
             std::mem::take(&mut self.has_timely_record) && quiet < wait.saturating_mul(WAITS_WITHOUT_ADVANCE);
         let lag_ms = millis(now) - newest_ms;
         if complete_ms - newest_ms < RECOVERABLE_MS || complete_ms < 0 {
+            self.was_live |= newest_ms >= 0;
             if has_advanced || is_timely || (is_first && (newest_ms > complete_ms || complete_ms < 0)) {
                 (self.active_at, self.least_lag_ms) = (Some(now), None);
             }
-        } else if has_advanced && lag_ms.saturating_add(millis(wait)) < *self.least_lag_ms.get_or_insert(lag_ms) {
+        } else if self.was_live
+            && has_advanced
+            && lag_ms.saturating_add(millis(wait)) < *self.least_lag_ms.get_or_insert(lag_ms)
+        {
             (self.active_at, self.least_lag_ms) = (Some(now), Some(lag_ms));
         }
         if has_advanced {

@@ -19,7 +19,7 @@
 //! | `YEAR_2001_MS` | | Timestamps in seconds advance too, but never reach the others. |
 //! | `MAX_SKEW_MS` | 1 s | A clock further ahead of the wall clock comes from a wrong timestamp, which must not reach a journal. |
 //! | `FAR_BEHIND_MS` | 30 s | A partition that delays results by this much, for as long, is reported. |
-//! | `RECOVERABLE_MS` | 5 min | After a pause, a partition may make up this distance. From further behind, it is active only while it gains on real time. |
+//! | `RECOVERABLE_MS` | 5 min | After a pause, a partition may make up this distance. From further behind, it is active only if it was live before, and gains on real time. |
 //! | `WAITS_WITHOUT_ADVANCE` | 10 | Records within the bound keep a partition active for this many waits, even if its time stalls. |
 
 mod activity;
@@ -128,6 +128,7 @@ impl Watermark {
             } else {
                 State::Idle
             },
+            activity: Activity::new(time >= 0),
             time,
             max_fetched_ms: time,
             newest_ms: time,

@@ -50,6 +50,23 @@ fn partition_far_behind_the_clock_is_active_only_while_it_catches_up() {
 }
 
 #[test]
+fn backfill_holds_no_clock_unless_its_partition_was_live() {
+    for was_live in [false, true] {
+        let mut watermark = watermark(None);
+        if was_live {
+            watermark.pass(NOW_MS - 2 * MAX_AHEAD_MS);
+        }
+        watermark.check_idleness(&looked_up(Duration::ZERO), false, Duration::ZERO);
+        watermark.promise(NOW_MS);
+        for second in 5..9 {
+            watermark.pass(NOW_MS - MAX_AHEAD_MS + 3_600_000 * i64::from(second));
+            watermark.check_idleness(&looked_up(second * WAIT), false, second * WAIT);
+        }
+        assert_eq!(watermark.is_active(), was_live);
+    }
+}
+
+#[test]
 fn wait_ends_only_with_a_later_lookup_and_then_the_horizon_applies() {
     let mut watermark = watermark(None);
     watermark.pass(NOW_MS);
