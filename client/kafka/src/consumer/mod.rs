@@ -143,6 +143,21 @@ impl NativeConsumer {
             }
         }
     }
+
+    /// No response is overdue by the time in which the consumer has not run, as in a frozen process.
+    fn discount_pause(&mut self, now: Instant) {
+        let pause = now.saturating_duration_since(self.report_at);
+        if pause > 2 * REPORT_INTERVAL {
+            self.report_at = now;
+            for assigned in self
+                .partitions
+                .values_mut()
+                .filter(|assigned| assigned.last_error.is_none())
+            {
+                assigned.waiting_since = assigned.waiting_since.map(|since| now.min(since + pause));
+            }
+        }
+    }
 }
 
 impl Drop for NativeConsumer {
@@ -163,10 +178,10 @@ impl Consumer for NativeConsumer {
     }
 
     fn unassign(&mut self, partition: &TopicPartition) {
-        if let Some(mut assigned) = self.partitions.remove(partition) {
-            // Only an error outlasts the assignment. A response may be overdue because this process was frozen.
-            assigned.waiting_since = assigned.waiting_since.filter(|_| assigned.last_error.is_some());
-            assigned.report_health(partition, &self.failures, Instant::now());
+        let now = Instant::now();
+        self.discount_pause(now);
+        if let Some(assigned) = self.partitions.remove(partition) {
+            assigned.report_health(partition, &self.failures, now);
         }
         if !self.partitions.keys().any(|other| other.topic == partition.topic) {
             self.brokers.untrack_topic(&partition.topic);
@@ -210,6 +225,7 @@ impl Consumer for NativeConsumer {
     fn serve(&mut self) -> Result<()> {
         self.poll_brokers(None);
         let now = Instant::now();
+        self.discount_pause(now);
         if now >= self.report_at {
             self.report_at = now + REPORT_INTERVAL;
             self.close_sessions(|session| session.idle_since.is_some_and(|since| now >= since + SESSION_IDLE_TIME));

@@ -115,6 +115,7 @@ pub(super) struct RdConsumer {
     // Declared before `handle`, so that the queues are dropped before their client.
     partitions: FxHashMap<TopicPartition, AssignedPartition>,
     handle: ConsumerHandle,
+    open: Box<dyn Fn() -> Result<ConsumerHandle> + Send>,
     checks: LogChecks,
     /// A reusable buffer, so that an idle poll does not allocate.
     spare: Vec<Message>,
@@ -128,12 +129,15 @@ impl RdConsumer {
         waker: Arc<dyn Waker>,
     ) -> Result<Self> {
         let checks = LogChecks::new(wire, config, &waker);
-        let throttling = wire.shared.settings.throttling.clone();
-        let handle = ConsumerHandle::new(settings, throttling, waker)
-            .map_err(|e| cluster_error(Call::Setup, e, "consumer", None))?;
+        let (settings, throttling) = (settings.to_vec(), wire.shared.settings.throttling.clone());
+        let open = move || {
+            ConsumerHandle::new(&settings, throttling.clone(), waker.clone())
+                .map_err(|e| cluster_error(Call::Setup, e, "consumer", None))
+        };
         Ok(Self {
             partitions: FxHashMap::default(),
-            handle,
+            handle: open()?,
+            open: Box::new(open),
             checks,
             spare: Vec::new(),
         })
@@ -180,6 +184,24 @@ impl RdConsumer {
             .start(partition, offset)
             .map_err(|error| cluster_error(Call::Setup, error, "assigning a partition", Some(partition.clone())))?;
         self.partitions.insert(partition.clone(), assigned);
+        Ok(())
+    }
+
+    /// Replaces the client, and continues each partition after the records that it has delivered.
+    fn renew(&mut self) -> Result<()> {
+        tracing::info!("librdkafka delivers nothing from a partition that has records; replacing the client");
+        let (handle, old) = ((self.open)()?, std::mem::take(&mut self.partitions));
+        let epochs = Vec::from_iter(
+            old.into_iter()
+                .map(|(partition, old)| (partition, old.epochs, old.unvalidated_epoch)),
+        );
+        self.handle = handle;
+        for (partition, epochs, unvalidated_epoch) in epochs {
+            self.restart(&partition, self.checks.logs[&partition].position)?;
+            if let Some(assigned) = self.partitions.get_mut(&partition) {
+                (assigned.epochs, assigned.unvalidated_epoch) = (epochs, unvalidated_epoch);
+            }
+        }
         Ok(())
     }
 
@@ -312,7 +334,11 @@ impl Consumer for RdConsumer {
 
     fn serve(&mut self) -> Result<()> {
         self.checks.poll(self.handle.metadata_responses());
-        self.checks.monitor(Instant::now());
+        let now = Instant::now();
+        self.checks.monitor(now);
+        if self.checks.take_renewal(self.handle.metadata_responses(), now) {
+            self.renew()?;
+        }
         match self.handle.serve() {
             None => Ok(()),
             Some(error) => Err(cluster_error(Call::Client, error, "consumer", None)),

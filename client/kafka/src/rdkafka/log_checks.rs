@@ -7,7 +7,8 @@
 //! - librdkafka does not validate the leader epoch of an assigned position, and can miss a truncation when the leader
 //!   changes. Records of a new epoch are therefore held until the previous epoch is validated.
 //! - librdkafka retries most fetch errors without reporting them. A partition that delivers nothing is therefore
-//!   *probed*: its end offset is looked up and compared with the position.
+//!   *probed*: its end offset is looked up and compared with the position. It can also stop fetching a partition for good
+//!   after that has had no leader, so a partition that stays behind its end gets a new client.
 //!
 //! A *generation* is a counter that increases with each assignment and with each Metadata response that librdkafka
 //! receives. Comparing generations shows whether a lookup began after some records arrived.
@@ -29,6 +30,8 @@ use crate::{
 };
 
 const PROBE_INTERVAL: Duration = Duration::from_secs(5);
+/// A stall can have a cause that no client cures.
+const RENEWAL_INTERVAL: Duration = Duration::from_secs(30);
 /// How long a new topic may take to propagate to all brokers.
 const TOPIC_PROPAGATION_TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -56,6 +59,8 @@ pub(super) struct PartitionChecks {
     has_delivered: bool,
     /// Why the partition delivers nothing, and when a probe first found it stalled.
     stalled: Option<(String, Instant)>,
+    /// How many probes in a row have found records that it does not deliver.
+    missed_probes: u32,
 }
 
 impl PartitionChecks {
@@ -83,7 +88,7 @@ impl PartitionChecks {
         self.position = position;
         self.has_delivered = true;
         self.last_error = None;
-        self.stalled = None;
+        (self.stalled, self.missed_probes) = (None, 0);
     }
 
     fn apply_topic_id(&mut self, id: Result<Option<TopicId>>, generation: u64) {
@@ -113,6 +118,8 @@ impl PartitionChecks {
 
     fn apply_probe(&mut self, end: Result<i64>, now: Instant) {
         let since = self.stalled.take().map_or(now, |(_, since)| since);
+        let is_missed = !self.has_delivered && end.as_ref().is_ok_and(|end| *end > self.position);
+        self.missed_probes = if is_missed { self.missed_probes + 1 } else { 0 };
         let reason = match end {
             _ if self.has_delivered => return,
             Ok(end) if end <= self.position => return,
@@ -140,6 +147,7 @@ pub(super) struct LogChecks {
     probes: EndLookup,
     probe_at: Instant,
     report_at: Instant,
+    renew_at: Instant,
 }
 
 impl LogChecks {
@@ -157,6 +165,7 @@ impl LogChecks {
             probes: EndLookup::new(wire, &config.client_id, waker.clone()),
             probe_at: Instant::now() + PROBE_INTERVAL,
             report_at: Instant::now(),
+            renew_at: Instant::now(),
         }
     }
 
@@ -226,6 +235,16 @@ impl LogChecks {
         }
     }
 
+    /// Returns whether to replace the client, which has had this many Metadata responses.
+    pub(super) fn take_renewal(&mut self, metadata_responses: u64, now: Instant) -> bool {
+        let is_due = now >= self.renew_at && self.logs.values().any(|log| log.missed_probes >= 2);
+        if is_due {
+            // The count of the next client starts at zero.
+            (self.renew_at, self.assignments) = (now + RENEWAL_INTERVAL, self.generation(metadata_responses) + 1);
+        }
+        is_due
+    }
+
     /// Probes quiet partitions and reports those that have stalled.
     pub(super) fn monitor(&mut self, now: Instant) {
         if now < self.report_at {
@@ -259,7 +278,7 @@ impl LogChecks {
                     std::mem::take(&mut log.has_delivered),
                 ) {
                     (true, false) => partitions_to_probe.push((partition.clone(), EndOffsetQuery::Log(self.isolation))),
-                    _ => log.stalled = None,
+                    _ => (log.stalled, log.missed_probes) = (None, 0),
                 }
             }
             self.probes.start(partitions_to_probe);

@@ -47,19 +47,27 @@ pub(super) fn check_plan(world: &World, plan: &Plan) {
             assert!(replicas.insert((*task, process)), "a process has {task:?} twice");
         }
     }
+    check_replicas(world, (&running, &replicas), |input| owned.contains_key(input));
+    let probes =
+        |assignment: &&Instructions| assignment.join_again_ms == Some(NOW_MS + world.settings.probing_interval_ms);
+    assert!(plan.instructions.values().filter(probes).count() <= 1);
+}
+
+fn check_replicas(
+    world: &World,
+    (running, replicas): (&BTreeMap<TaskId, u8>, &BTreeSet<(TaskId, u8)>),
+    is_owned: impl Fn(&TopicPartition) -> bool,
+) {
     let processes: BTreeSet<u8> = world.threads.values().map(|thread| thread.process).collect();
     let wanted = world.settings.standbys.min(processes.len() - 1);
     let mut counts = BTreeMap::<TaskId, usize>::new();
-    for (task, _) in &replicas {
+    for (task, _) in replicas {
         *counts.entry(*task).or_default() += 1;
     }
     let mut warmups = 0;
     for (task, facts) in &world.tasks {
         let Some(owner) = running.get(task) else {
-            assert!(
-                facts.inputs.iter().any(|input| owned.contains_key(input)),
-                "no member runs {task:?}"
-            );
+            assert!(facts.inputs.iter().any(&is_owned), "no member runs {task:?}");
             continue;
         };
         if world.is_stateful(task) {
@@ -69,16 +77,19 @@ pub(super) fn check_plan(world: &World, plan: &Plan) {
                 "{task:?} runs where its state is not"
             );
             let standby_count = counts[task] - 1;
-            // While a task is withheld, new replicas may wait for the rebalance that follows at once.
-            let is_complete = standby_count >= wanted || running.len() < world.tasks.len();
+            // A process that waits for a withheld task starts no new replica, and each such task has one such process.
+            let lacks_copy = |process: &&u8| !replicas.contains(&(*task, **process));
+            let may_wait = processes
+                .iter()
+                .filter(lacks_copy)
+                .count()
+                .min(world.tasks.len() - running.len());
+            let is_complete = standby_count + may_wait >= wanted;
             assert!(is_complete, "{task:?} has {standby_count} standbys");
             warmups += standby_count.saturating_sub(wanted);
         }
     }
     assert!(warmups <= world.settings.warmups, "{warmups} warm-ups");
-    let probes =
-        |assignment: &&Instructions| assignment.join_again_ms == Some(NOW_MS + world.settings.probing_interval_ms);
-    assert!(plan.instructions.values().filter(probes).count() <= 1);
 }
 
 pub(super) fn check_join_order_independence(world: &World) {

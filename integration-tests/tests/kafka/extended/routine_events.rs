@@ -1,5 +1,6 @@
 //! Rebalances and failures of brokers cost an application no work and no state. A proxy causes the failures.
 use std::{
+    collections::BTreeMap,
     sync::{Arc, Mutex, mpsc},
     time::{Duration, Instant, UNIX_EPOCH},
 };
@@ -254,4 +255,26 @@ fn a_group_of_132_threads_and_1000_partitions_starts() {
     let app = site.start(instance.application_server("127.0.0.1", 8080), builder.build().unwrap());
     site.fill(1_000, &app);
     assert_eq!(site.close(app).records_processed, 1_000);
+}
+
+/// The only broker is fenced when it continues, so its partitions briefly have no leader.
+#[test]
+fn librdkafka_continues_after_a_broker_was_frozen() {
+    let (mut site, builder) = (Site::new(4), StreamsBuilder::exact());
+    let regrouped = builder.stream::<String, i64>("in").group_by(|key, _| format!("{key}!"));
+    regrouped.count_with("counts").to_stream().to("out");
+    let topology = builder.build().unwrap();
+    let apps = [(); 2].map(|()| site.start(site.instance().client(Client::Rdkafka), topology.clone()));
+    let feeding = feed(&site.cluster);
+    until("both commit", || apps.iter().all(|app| app.metrics().commits > 30));
+    site.server.pause_broker(0).unwrap();
+    std::thread::sleep(seconds(25));
+    site.server.resume_broker(0).unwrap();
+    std::thread::sleep(seconds(15));
+    drop(feeding);
+    // librdkafka would refresh its metadata after five minutes.
+    (site.runtime.block_on(apps[0].until_caught_up(seconds(60)))).unwrap();
+    let keys = |topic| site.cluster.read::<String, i64>(topic, StringSerde, I64Serde).unwrap();
+    let total: i64 = BTreeMap::from_iter(keys("out")).values().sum();
+    assert_eq!(usize::try_from(total).unwrap(), keys("in").len());
 }
