@@ -26,8 +26,9 @@ services:
     build:
       context: ..
       dockerfile: deploy/Dockerfile
-    command: ["--bootstrap=kafka:9092", "--generate"]
+    command: ["--generate"]
     environment: &settings
+      MILLSTREAM_BOOTSTRAP_SERVERS: kafka:9092
       MILLSTREAM_APPLICATION_SERVER: first:8080
       MILLSTREAM_HTTP_TOKEN: ${MILLSTREAM_HTTP_TOKEN:?set it to a random text}
     hostname: first
@@ -40,7 +41,7 @@ services:
 
   second:
     <<: *instance
-    command: ["--bootstrap=kafka:9092"]
+    command: []
     environment:
       <<: *settings
       MILLSTREAM_APPLICATION_SERVER: second:8080

@@ -65,9 +65,6 @@ spec:
             - { name: MILLSTREAM_STANDBY_REPLICAS, value: "1" }
             - name: MILLSTREAM_HTTP_TOKEN
               valueFrom: { secretKeyRef: { name: card-decisions, key: http-token } }
-          # Without this option, an example runs on the in-process cluster.
-          args:
-            - --bootstrap=$(MILLSTREAM_BOOTSTRAP_SERVERS)
           ports:
             - { name: http, containerPort: 8080 }
           # Waits only for the HTTP port. Restoration has no time limit.

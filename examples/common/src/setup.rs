@@ -36,7 +36,7 @@ pub enum Groups {
 #[derive(Args, Clone, Debug)]
 pub struct CommonArguments {
     /// Run on Kafka at HOST:PORT instead of the in-process cluster.
-    #[arg(long, value_name = "HOST:PORT")]
+    #[arg(long, value_name = "HOST:PORT", env = "MILLSTREAM_BOOTSTRAP_SERVERS")]
     pub bootstrap: Option<String>,
     /// With --bootstrap: a Java properties or TOML file with connection settings, such as TLS and SASL.
     #[arg(long, value_name = "FILE", requires = "bootstrap")]
