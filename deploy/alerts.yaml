@@ -34,6 +34,10 @@ groups:
         expr: increase(millstream_dropped_records_total{reason="late"}[10m]) > 0
         annotations:
           summary: "{{ $labels.instance }} drops late records, so windowed results are incomplete"
+      - alert: MillstreamMisorderedRecords
+        expr: increase(millstream_misordered_records_total[10m]) > 0
+        annotations:
+          summary: "{{ $labels.instance }} processes records out of order; its log names the source and the setting that covers them"
       - alert: MillstreamDropsInvalidRecords
         expr: increase(millstream_dropped_records_total{reason=~"null|invalid_timestamp|deserialization|processing|production"}[10m]) > 0
         annotations:

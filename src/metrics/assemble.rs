@@ -134,6 +134,7 @@ fn task_report(id: &TaskId, published: &TaskSnapshot, thread: usize, now_ms: i64
         holdup: published.blocked.clone(),
         paused_seconds: published.paused_for.as_secs_f64(),
         dropped: published.dropped,
+        unmatched: published.unmatched.clone(),
         uncommitted_bytes: published.uncommitted_bytes,
         partitions: published
             .inputs
@@ -160,6 +161,7 @@ pub(super) fn partition_report(published: &InputSnapshot, now_ms: i64) -> Partit
             Some(_) => published.next_ms.map(age),
             None => None,
         },
+        delay_seconds: published.delay_ms.map(|ms| ms as f64 / 1_000.0),
         end_to_end_latency: published.latency.histogram(),
     }
 }

@@ -9,7 +9,7 @@ use std::{
 };
 
 use super::registry::Registry;
-use crate::dsl::internal::{DisorderLog, TaskGraph};
+use crate::dsl::internal::{DisorderLog, OutOfOrder, TaskGraph};
 
 /// The instance-wide counters, which are updated per batch and never per record.
 #[derive(Debug, Default)]
@@ -22,6 +22,7 @@ pub(crate) struct Metrics {
     pub(crate) aborts: AtomicU64,
     pub(crate) forced_commits: AtomicU64,
     pub(crate) records_out_of_order: AtomicU64,
+    records_misordered: AtomicU64,
     /// The uptime at which the last record was written too late for its order, in seconds.
     pub(crate) late_at_s: AtomicU64,
     disorder: Mutex<DisorderLog>,
@@ -62,6 +63,9 @@ pub struct MetricsSnapshot {
     /// Records that were processed out of order: those that were written more than `max_delay` late, plus those that were
     /// behind their own partition by more than `sort_within`, or without it although an operator depends on their order.
     pub records_out_of_order: u64,
+    /// Those of them that are a fault of an ordered topology's input. That leaves out *jitter*: a record with a Kafka timestamp
+    /// that is at most a second behind its partition, and that the clock has not passed.
+    pub records_misordered: u64,
     /// Timers that have fired.
     pub timers_fired: u64,
     /// Rows that a TTL has deleted.
@@ -106,13 +110,16 @@ impl Metrics {
     }
 
     /// Adds the records that a task has found behind their partition, and the `late` ones that were behind other partitions.
-    pub(crate) fn add_disorder(&self, late: u64, graph: &TaskGraph, now: Duration) {
-        if late > 0 {
-            add(&self.records_out_of_order, late);
+    pub(crate) fn add_disorder(&self, mut late: OutOfOrder, graph: &TaskGraph, now: Duration) {
+        if late.misordered > 0 {
             self.late_at_s.store(now.as_secs(), Relaxed);
         }
         if graph.has_disorder() {
-            add(&self.records_out_of_order, self.disorder().collect(graph, now));
+            late.add(self.disorder().collect(graph, now));
+        }
+        if late.records > 0 {
+            add(&self.records_misordered, late.misordered);
+            add(&self.records_out_of_order, late.records);
         }
     }
 
@@ -126,6 +133,7 @@ impl Metrics {
             aborts: self.aborts.load(Relaxed),
             forced_commits: self.forced_commits.load(Relaxed),
             records_out_of_order: self.records_out_of_order.load(Relaxed),
+            records_misordered: self.records_misordered.load(Relaxed),
             timers_fired: self.timers_fired.load(Relaxed),
             rows_expired: self.rows_expired.load(Relaxed),
             records_restored: self.records_restored.load(Relaxed),

@@ -61,6 +61,8 @@ pub struct TaskReport {
     pub is_running: bool,
     /// Records that the task's operators have dropped since it was opened.
     pub dropped: DroppedRecords,
+    /// For each inner join of a stream with a table, the records that have found no row since then.
+    pub unmatched: Vec<(Arc<str>, u64)>,
     /// The stream time in milliseconds since the epoch, once the task has one.
     pub stream_time_ms: Option<i64>,
     /// Bytes of uncommitted state.
@@ -95,6 +97,9 @@ pub struct PartitionReport {
     pub lag_records: Option<u64>,
     /// Age of the next record to process, in seconds; 0 when caught up.
     pub lag_seconds: Option<f64>,
+    /// For a source that takes part in the clock, the longest that a record took to arrive after its timestamp. It covers the
+    /// last 10 to 20 minutes in which the task had caught up and got records.
+    pub delay_seconds: Option<f64>,
     /// The age of this partition's newest processed record, sampled at each commit that includes new records.
     #[doc(alias = "record-e2e-latency-avg")]
     pub end_to_end_latency: Histogram,

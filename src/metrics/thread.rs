@@ -50,6 +50,7 @@ pub(crate) struct TaskSnapshot {
     pub(super) is_running: bool,
     pub(super) stream_time_ms: Option<i64>,
     pub(super) dropped: DroppedRecords,
+    pub(super) unmatched: Vec<(Arc<str>, u64)>,
     pub(super) uncommitted_bytes: u64,
     pub(super) inputs: Vec<InputSnapshot>,
     pub(super) blocked: Option<super::BlockedTask>,
@@ -67,6 +68,7 @@ pub(crate) struct InputSnapshot {
     pub(super) end: Option<i64>,
     /// The timestamp of the next record to process, or an estimate if that record has not been fetched.
     pub(super) next_ms: Option<i64>,
+    pub(super) delay_ms: Option<i64>,
     pub(super) latency: Samples,
 }
 
@@ -80,6 +82,7 @@ impl InputSnapshot {
             committed: None,
             end: None,
             next_ms: None,
+            delay_ms: None,
             latency: Samples::default(),
         }
     }
@@ -101,7 +104,7 @@ impl InputSnapshot {
         self.processed = input.processed;
         self.position = input.position;
         self.committed = input.committed;
-        self.end = end;
+        (self.end, self.delay_ms) = (end, input.delay_ms);
     }
 
     /// Records one latency sample if the commit included a record.
@@ -131,6 +134,7 @@ impl TaskSnapshot {
         let Some(task) = task else { return };
         self.stream_time_ms = Some(task.graph().stream_time()).filter(|time| *time >= 0);
         self.dropped = task.graph().dropped_by_reason();
+        self.unmatched = task.graph().context().unmatched_records();
         self.uncommitted_bytes = task.uncommitted_bytes() as u64;
         self.inputs
             .retain(|known| task.partitions().any(|p| *p == known.partition));

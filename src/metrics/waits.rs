@@ -11,7 +11,7 @@ use crate::{
     cluster::TaskId,
     config::StreamsConfig,
     dsl::{
-        internal::{Held, IntoOrdered},
+        internal::{Held, IntoOrdered, duration_call},
         topology::Topology,
     },
     task::{
@@ -25,6 +25,8 @@ use crate::{
 const MIN_WAIT_WHILE_BUSY: Duration = Duration::from_secs(60);
 /// A wait is logged again only after it has been absent for this time.
 const FORGET_AFTER: Duration = Duration::from_secs(600);
+/// Fetching a record takes about this long.
+const MIN_DELAY_MS: i64 = 20;
 const MAX_NAMES: usize = 3;
 
 /// The waits of all tasks that have one cause.
@@ -37,21 +39,34 @@ pub(crate) struct Explanation {
 
 /// Returns one explanation for each cause.
 pub(crate) fn explain(mut waits: Vec<(TaskId, Wait)>, config: &StreamsConfig, topology: &Topology) -> Vec<Explanation> {
+    // A source that has its own `max_delay` needs no advice.
+    let has_own =
+        |topic: &str| (topology.plan().order_plan().timings.get(topic)).is_some_and(|own| own.max_delay.is_some());
+    waits.retain(|(_, wait)| wait.cause != Cause::QuietSource || !has_own(&wait.subject));
     waits.sort_by_key(|(_, wait)| wait.cause);
     let explain_cause = |waits: &[(TaskId, Wait)]| {
         let cause = waits[0].1.cause;
         let tasks: BTreeSet<_> = waits.iter().map(|(task, _)| task_name(*task)).into_set();
         let noun = if tasks.len() == 1 { "task" } else { "tasks" };
         let (waits_for, reason) = reason(cause, &list(&waits.iter().map(|(_, wait)| label(wait)).into_set()));
-        let text = format!(
-            "{reason} ({noun} {}); {}",
-            list(&tasks),
-            advice(cause, config, topology)
-        );
+        let timings = &topology.plan().order_plan().timings;
+        let sources = waits
+            .iter()
+            .filter_map(|(_, wait)| Some(timings.get(&wait.subject)?.name.clone()));
+        let sources = Some(sources.into_set())
+            .filter(|names| !names.is_empty() && matches!(cause, Cause::Order(_) | Cause::QuietSource));
+        let sources = sources
+            .map(|names| format!("; the source is {}", list(&names)))
+            .unwrap_or_default();
+        let advice = match cause {
+            Cause::QuietSource => quiet_advice(waits.iter().filter_map(|(_, wait)| wait.delay_ms).max()),
+            _ => advice(cause, config, topology),
+        };
+        let text = format!("{reason} ({noun} {}); {advice}{sources}", list(&tasks));
         Explanation { waits_for, text }
     };
     waits
-        .chunk_by(|a, b| a.1.cause == b.1.cause)
+        .chunk_by(|(_, a), (_, b)| a.cause == b.cause)
         .map(explain_cause)
         .collect()
 }
@@ -93,11 +108,35 @@ fn reason(cause: Cause, names: &str) -> (&'static str, String) {
             format!("a producer's open transaction hides records in {names}"),
         ),
         Cause::Order(_) => (PARTITION, format!("an earlier record may still arrive from {names}")),
+        Cause::QuietSource => (
+            "a quiet source",
+            format!("records keep waiting for max_delay while {names} is idle"),
+        ),
         Cause::EmptyPartition => (PARTITION, format!("there is no new record in {names}")),
         Cause::StaleVersions => (PARTITION, format!("a versioned global table is incomplete for {names}")),
         Cause::FutureVersions => (
             PARTITION,
             format!("a record in {names} is ahead of a versioned global table"),
+        ),
+    }
+}
+
+/// `delay_ms` is the largest delay of the source's producers.
+fn quiet_advice(delay_ms: Option<i64>) -> String {
+    let call = |ms: i64| {
+        format!(
+            "`.max_delay({})` on its Consumed",
+            duration_call(ms.saturating_mul(2).max(MIN_DELAY_MS))
+        )
+    };
+    match delay_ms {
+        Some(ms) => format!(
+            "its records have taken up to {ms} ms to arrive, which allows {}",
+            call(ms)
+        ),
+        None => format!(
+            "it has had no live record; if its producers write promptly, set {}",
+            call(100)
         ),
     }
 }
@@ -119,15 +158,29 @@ fn advice(cause: Cause, config: &StreamsConfig, topology: &Topology) -> String {
         Cause::UpstreamTransaction => {
             "lower that producer's commit interval, or its transaction.timeout.ms in case it crashes".into()
         }
-        Cause::Order(idle @ Awaited::IdlePartition) if topology.event_time().may_use_broker_time() => format!(
+        Cause::Order(idle @ Awaited::IdlePartition(None)) if topology.event_time().may_use_broker_time() => format!(
             "{idle} (1s, or 20ms on Apache Kafka if the source topics have message.timestamp.type=LogAppendTime and \
              compression.type=producer)"
         ),
-        Cause::Order(idle @ Awaited::IdlePartition) => format!("{idle} ({:?})", topology.event_time().producer_delay()),
-        Cause::Order(Awaited::Task) if topology.plan().order_plan().sort_bounds.is_empty() => {
-            let idle = advice(Cause::Order(Awaited::IdlePartition), config, topology);
-            format!("{}: {idle}", Awaited::Task)
+        Cause::Order(idle @ Awaited::IdlePartition(None)) => {
+            format!("{idle} ({:?})", topology.event_time().producer_delay())
         }
+        Cause::Order(Awaited::Task) => {
+            let plan = topology.plan().order_plan();
+            let bound = plan
+                .sort_bounds
+                .values()
+                .max()
+                .filter(|bound| !bound.is_zero())
+                .copied();
+            let own = plan.timings.values().filter_map(|timing| timing.max_delay).max();
+            let own = own.filter(|delay| *delay > topology.event_time().producer_delay());
+            let longest = bound
+                .filter(|bound| *bound >= topology.plan().longest_delay())
+                .map_or(Awaited::IdlePartition(own), Awaited::Bound);
+            format!("{}: {}", Awaited::Task, advice(Cause::Order(longest), config, topology))
+        }
+        Cause::QuietSource => quiet_advice(None),
         Cause::Order(Awaited::Application) => format!(
             "the application in written_by has not passed it: {}",
             Awaited::Application
@@ -171,7 +224,7 @@ impl WaitLog {
                 *seen = now;
                 false
             }
-            None => is_idle || wait.lasting >= MIN_WAIT_WHILE_BUSY,
+            None => is_idle || wait.cause == Cause::QuietSource || wait.lasting >= MIN_WAIT_WHILE_BUSY,
         });
         self.logged.extend(waits.iter().map(|(_, wait)| (key(wait), now)));
         waits
@@ -191,6 +244,7 @@ mod tests {
             partition: None,
             writer: None,
             lasting: Duration::from_secs(seconds),
+            delay_ms: None,
         };
         let is_logged = |second: &u64| {
             let (lasting, processed) = sample(*second);

@@ -243,9 +243,12 @@ impl Reader {
         let plan = source.topology.plan().order_plan();
         let bound = plan.sort_bound(&source.declared);
         let (bound_ms, is_sorted) = (bound.map_or(0, millis), bound.is_some());
+        let holds_fast_records = plan.lane_of(&source.declared).is_some()
+            && plan.timing(&source.declared).is_some_and(|own| own.holds_fast_records);
         let stamps = |partition| {
             (
-                SourceStamps::new(settings.rank, partition, settings.now_ms).sorted_within(bound_ms),
+                SourceStamps::new(settings.rank, partition, settings.now_ms)
+                    .sorted_within(bound_ms, holds_fast_records),
                 -1,
             )
         };
@@ -319,7 +322,7 @@ impl Reader {
             };
         }
         let stamp = match self.order {
-            RowOrder::Arrival => stamps.in_arrival_order(time.max(row.clock.unwrap_or(time))),
+            RowOrder::Arrival => stamps.in_arrival_order(time.max(row.clock.unwrap_or(time)), &record),
             _ => stamps.in_time_order(stamp_time),
         };
         self.beyond_bound += u64::from(self.is_sorted && (0..stamp.time()).contains(&time));

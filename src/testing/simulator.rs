@@ -49,6 +49,8 @@ pub(super) struct Plan {
     pub(super) expiring: Vec<String>,
     /// The topics that are tables, although they keep all records.
     tables: Vec<String>,
+    /// The input topics whose old records are compacted.
+    compacted: Vec<String>,
     pub(super) instances: usize,
     pub(super) standbys: usize,
     pub(super) topics: Vec<(String, i32)>,
@@ -151,6 +153,7 @@ impl Simulator {
                 follower: None,
                 expiring: Vec::new(),
                 tables: Vec::new(),
+                compacted: Vec::new(),
                 instances: 2,
                 standbys: 0,
                 topics: Vec::new(),
@@ -283,6 +286,15 @@ impl Simulator {
     #[must_use]
     pub fn topic(mut self, name: impl Into<String>, partitions: i32) -> Self {
         self.plan.topics.push((name.into(), partitions));
+        self
+    }
+
+    /// Lets compaction replace the records of a topic that are a day older than the newest. For Millstream's own tests; not a
+    /// stable interface.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn compacted(mut self, topic: impl Into<String>) -> Self {
+        self.plan.compacted.push(topic.into());
         self
     }
 
@@ -595,7 +607,7 @@ impl Plan {
             .any(|name| **name == *topic)
         {
             true => crate::client::REQUEST_TOPIC_CONFIGS,
-            false if self.tables.iter().any(|table| table == topic) => {
+            false if self.tables.iter().chain(&self.compacted).any(|table| table == topic) => {
                 &[("cleanup.policy", "compact"), ("min.compaction.lag.ms", "86400000")]
             }
             false => &[],

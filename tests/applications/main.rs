@@ -78,6 +78,7 @@ mod stream_time;
 mod support;
 mod time_warnings;
 mod timers;
+mod timing;
 mod top_values;
 mod versions;
 mod warm_start;

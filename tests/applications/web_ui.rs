@@ -139,10 +139,10 @@ async fn the_overview_has_the_advice_about_disorder() {
     let app = env.app().application_server("127.0.0.1", port).http_token("right");
     let app = env.start(app, timeouts).await;
     serve(&app, port).await;
-    let overview = wait_for_overview(port, |overview| overview["local"]["disorder"][0]["records"] == 2).await;
-    let text = overview["local"]["disorder"][0]["text"].as_str().unwrap();
+    let overview = wait_for_overview(port, |overview| overview["local"]["jitter"][0]["records"] == 2).await;
+    let text = overview["local"]["jitter"][0]["text"].as_str().unwrap();
     assert!(
-        text.contains("sort_within(millis(1500))") && text.contains(file!()),
+        text.contains("sort_within(millis(2300))") && text.contains(file!()),
         "{text}"
     );
     let metrics = get(port, "/metrics", AUTHORIZED).await.1;

@@ -208,14 +208,19 @@ pub fn corrupt(file: &Path) {
 /// say what results wait for.
 pub fn init_logging() {
     use tracing_subscriber::{EnvFilter, filter::Targets, fmt::layer, prelude::*};
-    let waits = Targets::new().with_target("millstream::metrics::waits", tracing::Level::INFO);
+    let informative = [
+        "millstream::metrics::waits",
+        "millstream_dsl::engine::disorder",
+        "millstream_core::task::input",
+    ];
+    let targets = Targets::new().with_targets(informative.map(|target| (target, tracing::Level::INFO)));
     let capture = layer()
         .with_ansi(false)
         .with_thread_names(true)
         .with_writer(log::LogCapture);
     tracing_subscriber::registry()
         .with(layer().with_test_writer().with_filter(EnvFilter::from_default_env()))
-        .with(capture.with_filter(waits))
+        .with(capture.with_filter(targets.with_default(tracing::Level::WARN)))
         .try_init()
         .ok();
 }

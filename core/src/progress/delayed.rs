@@ -1,44 +1,85 @@
-//! Delays the horizon of some topics, such as those with `Consumed::sort_within`, whose records may be later than `max_delay`.
+//! Delays the horizon of the topics whose records may be later than those of others, through `sort_within` or their own
+//! `max_delay`.
 
 use std::{
     collections::{BTreeMap, VecDeque},
     time::Duration,
 };
 
-use crate::dsl::internal::IntoOrdered;
+use crate::{clock::millis, dsl::internal::IntoOrdered};
+
+/// An event time, and how many milliseconds ago the application first saw it, at least.
+pub type Age = (i64, i64);
+
+/// The number of ages that describe the longest delay. A new instance advances in steps of that share.
+const MAX_AGES: i64 = 128;
 
 #[derive(Default)]
 pub(super) struct DelayedTopics {
-    /// The bound and the horizon time of each topic.
-    topics: BTreeMap<String, (Duration, i64)>,
-    /// The common horizon times that some topic has not reached, and when each took effect.
-    times: VecDeque<(i64, Duration)>,
+    /// The horizon time of each topic.
+    topics: BTreeMap<String, i64>,
+    /// The times that some topic has not reached, and the uptime at which each was seen. That is negative for one that another
+    /// process has seen.
+    times: VecDeque<(i64, i64)>,
 }
 
 impl DelayedTopics {
-    pub(super) fn new(bounds: impl Iterator<Item = (String, Duration)>) -> Self {
+    pub(super) fn new(topics: impl Iterator<Item = String>) -> Self {
         Self {
-            topics: bounds.map(|(topic, bound)| (topic, (bound, -1))).into_map(),
+            topics: topics.map(|topic| (topic, -1)).into_map(),
             times: VecDeque::new(),
         }
     }
 
-    /// Returns the horizon time of each topic. The common `time` has already been delayed by `elapsed_delay`.
-    pub(super) fn advance(&mut self, time: i64, elapsed_delay: Duration, now: Duration) -> BTreeMap<String, i64> {
+    /// Returns the horizon time of each topic, which has the delay `delay_of`. `time` was seen `age` ago.
+    pub(super) fn advance(
+        &mut self,
+        (time, age): (i64, Duration),
+        delay_of: impl Fn(&str) -> Duration,
+        now: Duration,
+    ) -> BTreeMap<String, i64> {
+        let now_ms = millis(now);
         if self.times.back().is_none_or(|(last, _)| *last < time) {
-            self.times.push_back((time, now));
+            self.add([(time, now_ms.saturating_sub(millis(age)))]);
         }
         let mut passed_by_all = self.times.len();
-        for (bound, time) in self.topics.values_mut() {
-            let delay = bound.saturating_sub(elapsed_delay);
-            let passed = self.times.partition_point(|(_, at)| now.saturating_sub(*at) >= delay);
-            *time = passed
-                .checked_sub(1)
-                .map_or(*time, |last| self.times[last].0.max(*time));
+        for (topic, own_ms) in &mut self.topics {
+            let delay = delay_of(topic);
+            let seen_by = now_ms.saturating_sub(millis(delay));
+            let passed = self.times.partition_point(|(_, at)| *at <= seen_by);
+            let delayed_ms = passed.checked_sub(1).map_or(-1, |last| self.times[last].0);
+            *own_ms = delayed_ms.max(if delay <= age { time } else { -1 }).max(*own_ms);
             passed_by_all = passed_by_all.min(passed);
         }
         self.times.drain(..passed_by_all.saturating_sub(1));
-        let times = self.topics.iter();
-        times.map(|(topic, (_, time))| (topic.clone(), *time)).into_map()
+        self.topics.clone()
+    }
+
+    /// Keeps the times that were not seen after a later one.
+    fn add(&mut self, times: impl IntoIterator<Item = (i64, i64)>) {
+        for (time, at) in times {
+            let index = self.times.partition_point(|(_, known)| *known <= at);
+            if index.checked_sub(1).is_none_or(|before| self.times[before].0 < time) {
+                let outdated = self
+                    .times
+                    .range(index..)
+                    .take_while(|(known, _)| *known <= time)
+                    .count();
+                self.times.drain(index..index + outdated);
+                self.times.insert(index, (time, at));
+            }
+        }
+    }
+
+    /// Returns a sample of the times that are still delayed, with the oldest and the newest.
+    pub(super) fn ages(&self, longest: Duration, now: Duration) -> Vec<Age> {
+        let step_ms = (millis(longest) / MAX_AGES).max(1);
+        let all = Vec::from_iter(self.times.iter().map(|(time, at)| (*time, millis(now) - at)));
+        let steps = all.chunk_by(|a, b| a.1 / step_ms == b.1 / step_ms);
+        steps.filter_map(|step| step.last().copied()).collect()
+    }
+
+    pub(super) fn adopt(&mut self, ages: impl Iterator<Item = Age>, now: Duration) {
+        self.add(ages.map(|(time, age_ms)| (time, millis(now).saturating_sub(age_ms.max(0)))));
     }
 }

@@ -7,8 +7,8 @@
 //!
 //! In an exact topology a time counts only once the wall clock has reached it, so that a fast clock makes no other record late.
 //!
-//! Three kinds of topic can lag by more than `max_delay`, and have their own horizons. That of a source connector never
-//! exceeds the watermark that the connector has committed. That of a sorted source is delayed by its bound. That of a source
+//! The common horizon has the shortest `max_delay` of any source. Topics that can lag by more have their own. That of a source connector never
+//! exceeds the watermark that the connector has committed. That of a source with a bound or a longer `max_delay` is delayed by that. That of a source
 //! with `written_by` is what the other application reports. For such reports, the topics without a lane get a horizon too.
 
 mod delayed;
@@ -22,6 +22,7 @@ use std::{
     time::Duration,
 };
 
+pub use delayed::Age;
 use delayed::DelayedTopics;
 pub use io::HorizonIo;
 
@@ -30,7 +31,7 @@ use crate::{
     cluster::{ClusterError, Result},
     dsl::{
         internal::{IntoOrdered, mutants::is_injected},
-        topology::{EventTime, Topology},
+        topology::{EventTime, TopicRef, Topology},
     },
     task::order::{Horizon, Horizons, IdleCheck},
 };
@@ -40,6 +41,7 @@ pub const INTERVAL: Duration = Duration::from_millis(100);
 pub const MIN_INTERVAL: Duration = Duration::from_millis(10);
 /// Each horizon makes every idle source task commit its offset, so a large topology has longer intervals between them.
 const INTERVAL_PER_PARTITION: Duration = Duration::from_millis(5);
+const LONG_DELAY: Duration = Duration::from_secs(2);
 const MAX_INTERVAL: Duration = Duration::from_millis(1_500);
 /// How often offsets and partition counts are looked up while time does not advance.
 pub const REFRESH_INTERVAL: Duration = Duration::from_secs(5);
@@ -64,7 +66,11 @@ pub fn max_delay(settings: EventTime, uses_broker_time: bool) -> Duration {
 pub struct HorizonMachine {
     settings: EventTime,
     uses_broker_time: bool,
-    sorted: DelayedTopics,
+    /// The `max_delay` and the bound of each source that has either.
+    options: BTreeMap<Arc<str>, (Option<Duration>, Duration)>,
+    /// The shortest such `max_delay` in a lane.
+    shortest: Option<Duration>,
+    delayed: DelayedTopics,
     /// Each topic without a lane has a time of its own.
     unordered: Vec<(Arc<str>, DelayedTopics)>,
     /// The times of the topics that have their own horizon, at the last lookup.
@@ -87,11 +93,29 @@ pub struct HorizonMachine {
 impl HorizonMachine {
     /// `unordered` has the topics without a lane that need a horizon.
     pub fn new(topology: &Topology, unordered: impl Iterator<Item = Arc<str>>) -> Self {
-        let (settings, bounds) = (topology.event_time(), &topology.plan().order_plan().sort_bounds);
-        let delayed = |topic: &str| DelayedTopics::new([(topic.to_owned(), settings.producer_delay())].into_iter());
+        let (settings, plan) = (topology.event_time(), topology.plan().order_plan());
+        let options = plan.timings.iter().filter_map(|(topic, timing)| {
+            let bound = plan.sort_bounds.get(topic).copied();
+            (timing.max_delay.or(bound)).map(|_| (topic.clone(), (timing.max_delay, bound.unwrap_or_default())))
+        });
+        let sources = plan
+            .sources
+            .iter()
+            .filter_map(|topic| Some((topic, plan.timing(topic)?.max_delay)));
+        let usual = settings.producer_delay();
+        let shortest = sources.clone().filter_map(|(_, delay)| delay).min();
+        let common = usual.min(shortest.unwrap_or(usual));
+        let is_delayed = |(topic, delay): &(&TopicRef, Option<Duration>)| {
+            plan.sort_bound(topic).is_some()
+                || delay.unwrap_or(usual) > common
+                || (*delay > Some(BROKER_MARGIN) && settings.may_use_broker_time())
+        };
+        let delayed = |topic: &str| DelayedTopics::new([topic.to_owned()].into_iter());
         Self {
             settings,
-            sorted: DelayedTopics::new(bounds.iter().map(|(topic, bound)| (topic.to_string(), *bound))),
+            options: options.into_map(),
+            shortest,
+            delayed: DelayedTopics::new(sources.filter(is_delayed).map(|(topic, _)| topic.name().to_string())),
             unordered: Vec::from_iter(unordered.map(|topic| (topic.clone(), delayed(&topic)))),
             max_seen_ms: -1,
             time: -1,
@@ -109,8 +133,33 @@ impl HorizonMachine {
         now >= self.step_at
     }
 
-    fn max_delay(&self) -> Duration {
+    /// Returns the `max_delay` of the sources without their own.
+    fn usual_delay(&self) -> Duration {
         max_delay(self.settings, self.uses_broker_time)
+    }
+
+    /// Returns the delay of the common horizon.
+    fn max_delay(&self) -> Duration {
+        self.usual_delay().min(self.shortest.unwrap_or(Duration::MAX))
+    }
+
+    /// Returns the longest delay of a source, if it is so long that a new instance should not wait for it again.
+    fn long_delay(&self) -> Option<Duration> {
+        let own = self
+            .options
+            .values()
+            .map(|(delay, bound)| delay.unwrap_or_default().max(*bound));
+        Some(own.max()?.max(self.usual_delay())).filter(|delay| *delay > LONG_DELAY)
+    }
+
+    /// Returns when the times that are still delayed were first seen, for [`adopt`](Self::adopt) in another process.
+    pub fn ages(&self, now: Duration) -> Option<Vec<Age>> {
+        Some(self.delayed.ages(self.long_delay()?, now))
+    }
+
+    pub fn adopt(&mut self, ages: &[Age], now: Now) {
+        let is_due = |(time, _): &Age| *time <= now.wall_ms;
+        self.delayed.adopt(ages.iter().copied().filter(is_due), now.elapsed);
     }
 
     /// Returns whether an exact topology in strict order has less than the usual default. Polling would then add much
@@ -143,11 +192,11 @@ impl HorizonMachine {
         if !self.has_short_delay() {
             self.schedule(now);
             if is_regular {
-                self.advance(io, now);
+                self.advance(io, is_regular, now);
             }
             return Some(self.step_at);
         }
-        self.advance(io, now);
+        self.advance(io, is_regular, now);
         let due_times = self
             .upcoming_times
             .front()
@@ -181,13 +230,15 @@ impl HorizonMachine {
     }
 
     /// Publishes new horizons if a time has taken effect, or a refresh is due.
-    fn advance(&mut self, io: &mut dyn HorizonIo, now: Now) {
+    fn advance(&mut self, io: &mut dyn HorizonIo, is_regular: bool, now: Now) {
         while let Some(&(time, _)) = self.upcoming_times.front().filter(|(_, at)| *at <= now.elapsed) {
             self.upcoming_times.pop_front();
             (self.time, self.refresh_at) = (time, now.elapsed);
         }
         let by_topic = self.topic_times(io, now);
-        if io.take_lookup_request() || by_topic != self.by_topic {
+        // With a short delay there are many steps. The times of the other topics can wait for the next lookup.
+        let may_wait = self.shortest.is_some() && self.has_short_delay() && !is_regular;
+        if io.take_lookup_request() || (by_topic != self.by_topic && !may_wait) || self.refresh_at <= now.elapsed {
             (self.by_topic, self.refresh_at) = (by_topic, now.elapsed);
         }
         let Some(partitions) = io
@@ -247,15 +298,22 @@ impl HorizonMachine {
     }
 
     fn topic_times(&mut self, io: &dyn HorizonIo, now: Now) -> BTreeMap<String, i64> {
-        let elapsed_delay = match io.is_finishing() {
-            true => Duration::MAX,
-            false => self.max_delay(),
+        let (seen, usual, producers) = (
+            (self.time, self.max_delay()),
+            self.usual_delay(),
+            self.settings.producer_delay(),
+        );
+        let delay_of = |topic: &str, usual: Duration| {
+            let (own, bound) = self.options.get(topic).copied().unwrap_or_default();
+            let delay = own.unwrap_or(usual).max(bound);
+            if io.is_finishing() { delay.min(usual) } else { delay }
         };
-        let mut times = self.sorted.advance(self.time, elapsed_delay, now.elapsed);
-        let idle_ms = self.idle_target(self.settings.producer_delay(), now);
+        let mut times = (self.delayed).advance(seen, |topic| delay_of(topic, usual), now.elapsed);
+        let idle_ms = self.idle_target(producers, now);
         for (topic, delayed) in &mut self.unordered {
             let own_ms = idle_ms.max(io.unordered_ms(topic)).unwrap_or(-1);
-            times.extend(delayed.advance(own_ms.max(self.max_seen_ms), Duration::ZERO, now.elapsed));
+            let seen = (own_ms.max(self.max_seen_ms), Duration::ZERO);
+            times.extend(delayed.advance(seen, |topic| delay_of(topic, producers), now.elapsed));
         }
         io.add_written_times(&mut times, self.time);
         times
@@ -277,7 +335,7 @@ impl HorizonMachine {
             common: horizon,
             check: IdleCheck {
                 looked_up_at: now,
-                max_delay: self.max_delay(),
+                max_delay: self.usual_delay(),
                 awaits_unsorted: self.distrusts_producers(),
                 has_input_ended: io.is_finishing(),
             },

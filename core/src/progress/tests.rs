@@ -91,9 +91,16 @@ struct Rig {
 impl Rig {
     /// One source has a bound of 5 s.
     fn new(io: Script) -> Self {
+        Self::of(
+            io,
+            Consumed::topic("sorted").sort_within(Duration::from_secs(5)),
+            Consumed::topic("plain"),
+        )
+    }
+
+    fn of(io: Script, first: Consumed<String, i64>, second: Consumed<String, i64>) -> Self {
         let builder = StreamsBuilder::exact();
-        let sorted = builder.stream(Consumed::<String, i64>::topic("sorted").sort_within(Duration::from_secs(5)));
-        sorted.merge(&builder.stream("plain")).to("out");
+        builder.stream(first).merge(&builder.stream(second)).to("out");
         let machine = HorizonMachine::new(&builder.build().unwrap(), std::iter::empty());
         Self {
             machine,
@@ -187,4 +194,33 @@ fn idle_input_is_looked_up_every_five_seconds_or_on_request() {
     rig.io.wants_lookup.set(true);
     rig.run_until(25_100);
     assert_eq!(rig.io.lookups - before, 5);
+}
+
+#[test]
+fn each_source_has_the_horizon_of_its_own_max_delay() {
+    for (short, long, expected) in [(Some(20), None, [20, 1_000]), (None, Some(60_000), [1_000, 60_000])] {
+        let source = |topic, ms: Option<u64>| {
+            let delays = ms.map(Duration::from_millis).into_iter();
+            delays.fold(Consumed::topic(topic), Consumed::max_delay)
+        };
+        let io = Script {
+            seen_ms: NOW_MS,
+            ..Script::default()
+        };
+        let mut rig = Rig::of(io, source("sorted", long), source("plain", short));
+        let reached = [0, 1].map(|n| [expected[n] - 1, expected[n] + 100].map(|ms| rig.run_until(ms)[n]));
+        assert_eq!(reached, [[false, true]; 2]);
+    }
+}
+
+#[test]
+fn a_new_instance_waits_only_for_the_rest_of_a_bound() {
+    let (mut old, mut new) = (Rig::seeing(NOW_MS), Rig::seeing(NOW_MS));
+    old.run_until(2_999);
+    let now = Now {
+        elapsed: Duration::ZERO,
+        wall_ms: NOW_MS,
+    };
+    new.machine.adopt(&old.machine.ages(old.elapsed).unwrap(), now);
+    assert_eq!([1_999, 2_000].map(|ms| new.run_until(ms)[1]), [false, true]);
 }

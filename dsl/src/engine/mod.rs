@@ -36,6 +36,7 @@ pub(crate) mod marks;
 pub(crate) mod mutants;
 #[allow(missing_docs, reason = "public only in `internal`")]
 pub(crate) mod options;
+pub(crate) mod pace;
 pub(crate) mod partitioning;
 pub(crate) mod placement;
 #[allow(missing_docs, reason = "public only in `internal`")]

@@ -4,6 +4,7 @@ use std::{
     fmt,
     rc::Rc,
     sync::Arc,
+    time::{Duration, UNIX_EPOCH},
 };
 
 use super::{DropReason, ProcessError, TaskContext, repeats};
@@ -77,9 +78,25 @@ pub(crate) struct Warnings {
 /// The seconds since the epoch from 2001 to 2096.
 const PLAUSIBLE_SECONDS: std::ops::Range<i64> = 1_000_000_000..4_000_000_000;
 
+/// Whether a timestamp is from 2001 or later, and so not one of the small times of a test.
+#[inline]
+pub(crate) fn is_date(timestamp: i64) -> bool {
+    timestamp >= PLAUSIBLE_SECONDS.start * 1_000
+}
+
+/// Formats a timestamp for a message: as a date in UTC if it is a plausible one, and otherwise as a number.
+pub fn date(timestamp: i64) -> String {
+    match PLAUSIBLE_SECONDS.contains(&(timestamp / 1_000)) {
+        true => {
+            humantime::format_rfc3339_millis(UNIX_EPOCH + Duration::from_millis(timestamp.unsigned_abs())).to_string()
+        }
+        false => timestamp.to_string(),
+    }
+}
+
 /// Whether an event time is a date in seconds. Only a real date in the Kafka timestamp tells it from the small times of a test.
 pub fn is_in_seconds(event_time: i64, kafka_timestamp: i64) -> bool {
-    PLAUSIBLE_SECONDS.contains(&event_time) && kafka_timestamp >= PLAUSIBLE_SECONDS.start * 1_000
+    PLAUSIBLE_SECONDS.contains(&event_time) && is_date(kafka_timestamp)
 }
 
 /// Returns a hint to append to a message if the timestamp seems not to be in milliseconds. That is assumed if it gives
@@ -242,8 +259,10 @@ impl TaskContext {
             now.min(kafka_timestamp)
         };
         let is_future = timestamp.saturating_sub(latest_write_time) > MIN_JUMP_MS;
-        // A jump to the present is normal after an idle period.
-        let is_large = from >= 0 && timestamp - from > LARGE_JUMP_MS && now.saturating_sub(timestamp) > MIN_JUMP_MS;
+        // A jump to the present is normal after an idle period. An exact topology reports the records that follow a wrong
+        // timestamp instead, because its tables can have rows of any age.
+        let is_old = now.saturating_sub(timestamp) > MIN_JUMP_MS && !self.exact_rules.is_exact;
+        let is_large = from >= 0 && timestamp - from > LARGE_JUMP_MS && is_old;
         let is_suspect = is_future || is_large || !hint.is_empty();
         // Stream time starts at -1, so the first record always causes a jump. Save that jump only if it is suspect.
         if is_suspect || from >= 0 {

@@ -408,7 +408,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
             let factory = factory(move |scope| {
                 let node = scope.name().clone();
                 scope.context().versions.are_used.update(|used| used || is_versioned);
-                Ok(port(RowJoin {
+                let join = RowJoin {
                     node: node.clone(),
                     is_left_join,
                     value: value.clone(),
@@ -420,7 +420,9 @@ impl<K: 'static, V: 'static> KStream<K, V> {
                     }),
                     joiner: joiner.clone(),
                     children: scope.children()?,
-                }))
+                };
+                join.announce(scope.context());
+                Ok(port(join))
             });
             writer.add_processor(name, parents, Operator::global_lookup(store.clone(), history), factory);
         };

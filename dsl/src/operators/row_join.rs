@@ -56,6 +56,12 @@ pub(super) struct RowJoin<K, V, VT, VR, L> {
 }
 
 impl<K, V, VT, VR, L: Lookup<K, V, VT>> RowJoin<K, V, VT, VR, L> {
+    /// Lets the metric of an inner join start at zero, so that its first miss is an increase.
+    pub(super) fn announce(&self, cx: &TaskContext) {
+        if !self.is_left_join {
+            cx.count_unmatched(&self.node, 0);
+        }
+    }
     fn join(&self, cx: &TaskContext, record: &Record<'_, K, V>) -> Result<Option<VR>, Box<ProcessError>> {
         let row = match self.lookup.find(cx, record)? {
             LookupResult::NoKey if self.is_left_join => None,
@@ -63,7 +69,10 @@ impl<K, V, VT, VR, L: Lookup<K, V, VT>> RowJoin<K, V, VT, VR, L> {
                 cx.drop_record(&self.node, DropReason::Null);
                 return Ok(None);
             }
-            LookupResult::Row(None) if !self.is_left_join => return Ok(None),
+            LookupResult::Row(None) if !self.is_left_join => {
+                cx.count_unmatched(&self.node, 1);
+                return Ok(None);
+            }
             LookupResult::Row(row) => row,
         };
         cx.try_call(&self.node, || (self.joiner)(record.key, record.value, row.as_ref()))

@@ -267,6 +267,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
                     joiner: joiner.clone(),
                     children: scope.children()?,
                 };
+                join.announce(scope.context());
                 match &buffer {
                     Some(buffer) => buffer.open(scope, join).map(|join| port(scope.on_time(join))),
                     None => Ok(port(join)),

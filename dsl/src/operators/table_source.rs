@@ -269,6 +269,7 @@ impl StreamsBuilder {
         let is_replayable = consumed.max_ahead.is_none()
             && materialized.ttl.is_none()
             && consumed.cut_over.is_none()
+            && consumed.snapshot_ms.is_none()
             && consumed.sort_bound.is_none();
         let repartition = consumed.input_repartition::<Option<K>, Option<V>>(
             &source,

@@ -79,11 +79,24 @@ impl<K: 'static, V: 'static> Consumed<K, V> {
         (key, value): (&SharedSerde<K>, &SharedSerde<V>),
         builder: &mut Builder,
     ) {
-        if let TimestampExtractor::Custom(f) = &self.extractor {
-            for topic in self.topics.refs() {
-                let extractor = raw_extractor(f.clone(), topic.name().clone(), (key.clone(), value.clone()));
-                (builder.history.journal.extracted_times).insert(topic.name().clone(), extractor);
+        for topic in self.topics.refs() {
+            let mut extractor = match &self.extractor {
+                TimestampExtractor::Custom(f) => Some(raw_extractor(
+                    f.clone(),
+                    topic.name().clone(),
+                    (key.clone(), value.clone()),
+                )),
+                _ => None,
+            };
+            if let Some(until_ms) = self.snapshot_ms {
+                let later = extractor.take();
+                extractor = Some(Arc::new(move |raw, partition_time| match &later {
+                    _ if (0..=until_ms).contains(&raw.timestamp) => raw.value.map(|_| 0),
+                    Some(later) => later(raw, partition_time),
+                    None => raw.value.map(|_| raw.timestamp),
+                }));
             }
+            (builder.history.journal.extracted_times).extend(extractor.map(|f| (topic.name().clone(), f)));
         }
         let Some(f) = &self.corrector else { return };
         for topic in self.topics.refs() {

@@ -15,6 +15,7 @@ mod sink;
 mod sorting;
 mod source;
 mod timestamps;
+mod timing;
 mod tombstones;
 
 use std::{collections::BTreeSet, sync::Arc};

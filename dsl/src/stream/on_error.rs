@@ -41,7 +41,7 @@ impl<K, V> Consumed<K, V> {
     /// Wraps `source` so that it applies `max_ahead`, `on_error` and `dead_letters`, if those are set.
     #[track_caller]
     pub(crate) fn configure(&self, source: Arc<dyn SourceFactory>) -> Arc<dyn SourceFactory> {
-        let source = self.with_max_ahead_check(self.with_extractor_panics_routed(source));
+        let source = self.with_max_ahead_check(self.with_snapshot(self.with_extractor_panics_routed(source)));
         match self.errors.is_set() {
             true => Arc::new(WithErrors(source, self.errors.clone())),
             false => source,

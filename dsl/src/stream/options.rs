@@ -87,6 +87,8 @@ pub struct Consumed<K, V> {
     pub(crate) max_ahead: Option<std::time::Duration>,
     pub(crate) sort_bound: Option<std::time::Duration>,
     pub(super) written_by: Option<std::sync::Arc<str>>,
+    pub(super) max_delay: Option<std::time::Duration>,
+    pub(crate) snapshot_ms: Option<i64>,
     /// Where the user sets these options, as the end of a sentence.
     pub(super) place: &'static str,
     pub(crate) errors: SourceErrors,
@@ -114,6 +116,8 @@ impl<K: 'static, V: 'static> Consumed<K, V> {
             max_ahead: None,
             sort_bound: None,
             written_by: None,
+            max_delay: None,
+            snapshot_ms: None,
             place: "on its Consumed",
             errors: SourceErrors::default(),
             cut_over: None,
@@ -337,6 +341,7 @@ impl<K: 'static, V: 'static> Consumed<K, V> {
             let serdes = builder.source_serdes.entry(topic.name().clone());
             serdes.or_insert_with(|| crate::serde::TopicSerdes::new(&key, &value));
         }
+        self.declare_timing(name, builder);
         self.declare_sorting(name, builder);
         self.declare_history(name, builder);
         self.declare_corrections(name, (&key, &value), builder);

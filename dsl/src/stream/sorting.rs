@@ -11,14 +11,31 @@ impl<K, V> Consumed<K, V> {
     ///
     /// A record waits until its partition has one that is `bound` later, or has been idle for `bound` of real time. The
     /// records of other sources wait with it. A record that is more than `bound` behind its partition is processed
-    /// immediately, and counted in `millstream_out_of_order_records_total`.
+    /// immediately, and counted in `millstream_out_of_order_records_total`. One that is ahead of its Kafka timestamp while its
+    /// neighbours are not waits alone, whatever the bound.
     ///
-    /// Waiting records stay in the source topic, so its retention must be at least twice the `bound`. The application
-    /// keeps a copy of them in memory, and beyond 16 MiB for each thread in a file in `state_dir`. A deployment may add or
-    /// change the bound, but not the event time of records that are still waiting. To remove it, deploy a bound of zero first.
+    /// - Waiting records stay in the source topic and count as lag. Start-up rejects a `retention.ms` or a journal below twice
+    ///   the `bound`. It warns about such a `min.compaction.lag.ms`, and about the other sources that wait.
+    /// - A stream thread keeps about 16 MiB of them in memory, up to 1 MiB and two records more for each partition, and the rest
+    ///   in a file in `state_dir`. Sorting costs 14 to 45 % more CPU in simple topologies, and a source with `event_time`
+    ///   deserializes each waiting record twice.
+    /// - Compaction keeps the last row of a key, which need not be the newest. A new application that reads a compacted topic
+    ///   or journal can thus get a stale row.
+    /// - A restart continues the wait for the times that the application has seen. New ones wait in full, however old they are.
+    /// - A deployment may add or change the bound. A longer one does not reopen the time that has passed. To remove it, deploy a
+    ///   bound of zero first. While records wait, do not change their event time, or move the state to more partitions.
+    /// - A version that follows a sorted one needs the option too, if only with zero. Give a promotion a timeout of more than
+    ///   twice the bound. A warm start sorts its history completely.
     ///
     /// An exact topology requires a bound for a source with [`event_time`](Self::event_time) or another custom extractor, if
-    /// its order can change a result that no stated grace period covers. A bound of zero processes each partition as it is.
+    /// its order can change a result. A bound of zero processes each partition as it is, apart from records that are ahead.
+    ///
+    /// | Downstream of such a source | Bound |
+    /// |---|---|
+    /// | A stream-table join, on either side; rolling features; keyed state, timers or a TTL; `deduplicate`; `suppress` with a time limit | Required |
+    /// | A table, `reduce` or `aggregate`, also in windows | Required, unless you accept `Risk::ArrivalOrder` |
+    /// | A windowed `count`, a stream join, a stream-table join with a grace period; the stream of a join with a versioned table | Optional: the grace period or the table's history covers the disorder |
+    /// | An operator with a stated grace period of zero, and all that follows it | Optional: that states the order |
     ///
     /// The topology must be [exact](super::StreamsBuilder::exact) or [ordered](crate::topology::EventTime::ordered).
     /// Requests and global tables cannot be sorted. A sorted table always has its own changelog.
@@ -114,20 +131,12 @@ impl<K, V> Consumed<K, V> {
             Some(_) if !bound.is_zero() => {
                 "already sorts the topic: move sort_within to the sources of that application"
             }
-            _ => return self.save_sorting(name, bound, builder),
+            _ => {
+                return (builder.sort_bounds)
+                    .extend(self.topics.refs().iter().map(|topic| (topic.name().clone(), bound)));
+            }
         };
         let option = self.written_by.as_ref().map_or("sort_within", |_| "written_by");
         builder.violation(name, format!("{option} {problem}"));
-    }
-
-    #[track_caller]
-    fn save_sorting(&self, name: &Arc<str>, bound: Duration, builder: &mut Builder) {
-        for topic in self.topics.refs() {
-            let is_known = builder.sort_bounds.insert(topic.name().clone(), bound).is_some();
-            if is_known && builder.written_by.get(topic.name()) != self.written_by.as_ref() {
-                builder.violation(name, "another stream of its topics has a different written_by");
-            }
-            (builder.written_by).extend(self.written_by.clone().map(|id| (topic.name().clone(), id)));
-        }
     }
 }

@@ -19,7 +19,8 @@ impl<K: 'static, V: 'static> Consumed<K, V> {
     ///
     /// An [exact](super::StreamsBuilder::exact) topology requires it for such a table, unless the table is global or its
     /// value type can hold the null. `|t| t.timestamp.max(t.partition_time)` suits rows that reach Kafka at about their event
-    /// time. `|t| t.partition_time.max(0)` deletes directly after the earlier rows, as a backfill needs.
+    /// time. `|t| t.partition_time.max(0)` deletes directly after the earlier rows, as a backfill needs. On another clock than
+    /// the rows, a tombstone would make the following rows late, or delete a row that was written after it.
     ///
     /// In other topologies, a tombstone has its Kafka timestamp by default. With [`sort_within`](Self::sort_within), that
     /// is raised to the time of the newest earlier row of its partition.

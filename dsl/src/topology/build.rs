@@ -24,7 +24,7 @@ pub(super) fn build(builder: &mut Builder) -> Result<Topology, BuildError> {
         .into(),
         history: builder.history.clone(),
         sort_bounds: builder.sort_bounds.clone(),
-        written_by: builder.written_by.clone(),
+        timings: builder.timings.clone(),
         wrapper: builder.wrapper.clone(),
         source_aliases: builder.source_aliases.clone(),
         kept_null_keys: builder.kept_null_keys.iter().cloned().collect(),

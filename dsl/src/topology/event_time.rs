@@ -29,7 +29,13 @@ use std::time::Duration;
 ///
 /// In an exact topology, a partition is not idle while its own timestamps advance, and a timestamp counts for an idle one
 /// only once the wall clock has reached it. An instance whose clock is slow therefore delays results by as much. Neither rule is needed with broker
-/// timestamps.
+/// timestamps. Kafka timestamps in seconds never hold the clock. Records within the bound of `sort_within` that do not advance
+/// a partition keep it from being idle, for at most ten times the wait.
+///
+/// A *fast* record, one that is ahead of its Kafka timestamp while its neighbours are not, is stamped with its own time and
+/// raises no other stamp. The first record of a partition is fast only in a source with a bound above zero. These are never
+/// fast: a tombstone, a request, and a row of an unsorted table under `Risk::ArrivalOrder`. Nor is a record that the test driver
+/// gets with the time of its wall clock.
 ///
 /// Under at-least-once, records that are repeated after a failure are processed out of order.
 ///
@@ -41,8 +47,8 @@ use std::time::Duration;
 /// timers, TTL expiry, final window results, unmatched join records, and what `suppress` or a join's grace period
 /// releases. An operator downstream of held results sees the clock minus the hold. After the last record the clock
 /// rests at the highest timestamp, or follows the wall clock with `close_when_idle`. A topic does not advance the clock
-/// if its sub-topology has no other topic to read, no repartition topic to write, no due work, and neither history nor
-/// `sort_within`.
+/// if its sub-topology has no other topic to read, no repartition topic to write, no due work, no window on a source
+/// with a time of its own, and neither history nor `sort_within`.
 ///
 /// In strict order under exactly-once, every key gets this output, whatever the instances, speeds, commits and
 /// failures. The manual's chapter on exact topologies lists what is undefined or depends on the partition count. Ties go
@@ -201,7 +207,7 @@ impl EventTime {
 
     /// Sets how late producers may write. With 1 s, a record may be written up to 1 s after a record with a later
     /// timestamp was written to another source partition. While a partition is idle, the records of other partitions
-    /// therefore wait this long. Requires [`ordered`](Self::ordered).
+    /// therefore wait this long. `Consumed::max_delay` sets it for one source. Requires [`ordered`](Self::ordered).
     ///
     /// Default: 1 s. In an exact topology it is 20 ms if the brokers set all event times: every source topic has
     /// `message.timestamp.type=LogAppendTime` and `compression.type=producer`, no source has an `event_time`, and the

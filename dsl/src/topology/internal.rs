@@ -80,7 +80,7 @@ pub(crate) struct Builder {
     pub(crate) created_at: CallSite,
     pub(crate) history: super::HistoryPlan,
     pub(crate) sort_bounds: super::SortBounds,
-    pub(crate) written_by: super::WrittenBy,
+    pub(crate) timings: super::Timings,
     /// The sources of an exact topology that have a time of their own, by name, with the place of their options.
     pub(crate) own_times: HashMap<Arc<str>, &'static str>,
     pub(crate) wrapper: Option<Arc<dyn ProcessorWrapper>>,

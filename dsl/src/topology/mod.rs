@@ -62,6 +62,7 @@ pub use crate::engine::{InternalTopic, OffsetReset, TopicRef};
 pub use crate::stream::TopologyBuilder;
 pub use analysis::own_updates::OwnUpdates;
 pub(crate) use analysis::own_updates::TableRead;
+pub(crate) use analysis::timings::{SourceTiming, Timings, longest_delay};
 pub(crate) use analysis::{
     changelog_order::ChangelogOrder,
     keyed_inputs::KeyedInputs,
@@ -99,8 +100,6 @@ use nodes::Nodes;
 
 /// The argument of `Consumed::sort_within`, by topic.
 pub(crate) type SortBounds = std::collections::BTreeMap<Arc<str>, std::time::Duration>;
-/// The argument of `Consumed::written_by`, by topic.
-pub(crate) type WrittenBy = std::collections::BTreeMap<Arc<str>, Arc<str>>;
 
 /// One connected part of the topology; one task per partition.
 #[derive(Debug)]

@@ -28,8 +28,8 @@ pub enum Risk {
     OutputOrder,
     /// A store loses rows, because it has no changelog or evicts them.
     LostState,
-    /// An operator does not get the history of a warm start, that history has a gap or begins after its cut-over, or
-    /// versions of a global table were deleted.
+    /// An operator does not get the history of a warm start, that history has a gap or begins after its cut-over,
+    /// versions of a global table were deleted, or a first start finds that a joined table lacks the rows of old records.
     MissingHistory,
     /// Results are right only if a custom partitioner keeps each key in one partition, which is that of the joined topics.
     CustomPartitioner,

@@ -63,7 +63,7 @@ pub(crate) struct TopologyWriter {
     pub(crate) event_time: super::EventTime,
     pub(crate) history: super::HistoryPlan,
     pub(crate) sort_bounds: super::SortBounds,
-    pub(crate) written_by: super::WrittenBy,
+    pub(crate) timings: super::Timings,
     pub(crate) violations: Vec<Violation>,
     pub(super) has_rejected_reply: bool,
     pub(super) duplicate_nodes: Duplicates,

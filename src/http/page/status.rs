@@ -7,13 +7,17 @@ use axum::{extract::State, response::IntoResponse};
 use serde_json::{Value, json};
 
 use crate::{
+    dsl::internal::RecentDisorder,
     handle::StreamsHandle,
     http::{
         json,
         reply::{ErrorResponse, json_text},
         service::Shared,
     },
-    metrics::{ConnectorReport, PartitionReport, StoreReport, TaskReport, UnreadablePartition, waits::explain},
+    metrics::{
+        ConnectorReport, PartitionReport, StoreReport, TaskReport, UnreadablePartition, counters::Metrics,
+        waits::explain,
+    },
     queries::rpc::authority,
     task::order::version::{Instruction, Step},
 };
@@ -41,15 +45,7 @@ pub(super) fn status_json(handle: &StreamsHandle) -> Result<Value, ErrorResponse
     let dropped = report.dropped.iter().map(|(reason, count)| (reason.name(), count));
     let waits = explain(running.metrics.waits(), &running.config, &queries.topology).into_iter();
     let waits = waits.map(|wait| json!({ "for": wait.waits_for, "text": wait.text }));
-    let mut disorder = Vec::from_iter(running.metrics.disorder().sources());
-    let late =
-        (report.counters.records_out_of_order).saturating_sub(disorder.iter().map(|(records, ..)| records).sum());
-    let late_at = Duration::from_secs(running.metrics.late_at_s.load(Relaxed));
-    disorder.extend((late > 0).then(|| (late, late_at, LATE.to_owned())));
-    let stall = handle.stall();
-    let disorder: Value = (disorder.into_iter())
-        .map(|(records, at, text)| json!({ "records": records, "seconds": uptime.saturating_sub(at).as_secs(), "text": text }))
-        .collect();
+    let (stall, (disorder, jitter)) = (handle.stall(), disorder(&running.metrics, uptime));
     Ok(json!({
         "application": &*queries.application_id,
         "address": queries.address.as_ref().map(|(host, port)| authority(host, *port)),
@@ -63,6 +59,7 @@ pub(super) fn status_json(handle: &StreamsHandle) -> Result<Value, ErrorResponse
         "notice": handle.notice(),
         "waits": waits.collect::<Value>(),
         "disorder": disorder,
+        "jitter": jitter,
         "blocked": blocked.collect::<Value>(),
         "unreadable": report.unreadable.iter().map(unreadable).collect::<Value>(),
         "at_ms": report.at_ms,
@@ -78,6 +75,26 @@ pub(super) fn status_json(handle: &StreamsHandle) -> Result<Value, ErrorResponse
         "instances": instances.collect::<Value>(),
         "history": registry.history.samples(),
     }))
+}
+
+/// Returns what has been out of order in the last minute: the faults, and the jitter.
+fn disorder(metrics: &Metrics, uptime: Duration) -> (Vec<Value>, Vec<Value>) {
+    let log = metrics.disorder();
+    let late = RecentDisorder {
+        records: metrics.snapshot().records_misordered.saturating_sub(log.misordered()),
+        is_jitter: false,
+        seen_at: Duration::from_secs(metrics.late_at_s.load(Relaxed)),
+        text: LATE.to_owned(),
+    };
+    let (mut faults, mut jitter) = (Vec::new(), Vec::new());
+    for found in log.recent(uptime).chain([late]) {
+        let seconds = uptime.saturating_sub(found.seen_at).as_secs();
+        if found.records > 0 && seconds < 60 {
+            let kind = if found.is_jitter { &mut jitter } else { &mut faults };
+            kind.push(json!({ "records": found.records, "seconds": seconds, "text": found.text }));
+        }
+    }
+    (faults, jitter)
 }
 
 /// Returns `None` until the role has been read.

@@ -3,7 +3,7 @@
 use super::{Labels, Metric, MetricFamily, MetricValue, counter, gauge, histogram, integer};
 use crate::metrics::{MetricsReport, MetricsSnapshot, ThreadReport};
 
-fn snapshot_counters() -> [Metric<MetricsSnapshot>; 15] {
+fn snapshot_counters() -> [Metric<MetricsSnapshot>; 16] {
     [
         counter("processed", "records", "Records that went through the topology.", |c| {
             integer(c.records_processed)
@@ -36,6 +36,9 @@ fn snapshot_counters() -> [Metric<MetricsSnapshot>; 15] {
             "Records that were written more than max_delay late, or were behind their partition.",
             |c| integer(c.records_out_of_order),
         ),
+        counter("misordered", "records", "Records out of order, without jitter.", |c| {
+            integer(c.records_misordered)
+        }),
         counter("fired_timers", "", "Timers that have fired.", |c| {
             integer(c.timers_fired)
         }),

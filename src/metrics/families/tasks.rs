@@ -57,10 +57,20 @@ pub(super) fn tasks(families: &mut Vec<MetricFamily>, report: &MetricsReport) {
     let by_reason: Vec<(Labels, u64)> = by_reason.collect();
     let help = "Records that operators of the task dropped since it was opened.";
     families.push(counter("task_dropped", "records", help, |n| integer(*n)).to_family(&by_reason));
+
+    let by_join = report.tasks.iter().flat_map(|task| {
+        let labels = |join: &std::sync::Arc<str>| vec![("task", task.task.clone()), ("operator", join.clone())];
+        task.unmatched
+            .iter()
+            .map(move |(join, records)| (labels(join), *records))
+    });
+    let by_join: Vec<(Labels, u64)> = by_join.collect();
+    let help = "Records for which an inner join with a table found no row, since the task was opened.";
+    families.push(counter("task_unmatched", "records", help, |n| integer(*n)).to_family(&by_join));
 }
 
 pub(super) fn partitions<'a>(families: &mut Vec<MetricFamily>, report: &'a MetricsReport) {
-    let metrics: [Metric<PartitionReport>; 4] = [
+    let metrics: [Metric<PartitionReport>; 5] = [
         counter(
             "task_processed",
             "records",
@@ -78,6 +88,12 @@ pub(super) fn partitions<'a>(families: &mut Vec<MetricFamily>, report: &'a Metri
             "seconds",
             "Age of the next record to process; 0 when all are processed.",
             |p| p.lag_seconds.map(MetricValue::Real),
+        ),
+        gauge(
+            "source_delay",
+            "seconds",
+            "The longest that a recent record took to arrive after its timestamp, while the task had caught up.",
+            |p| p.delay_seconds.map(MetricValue::Real),
         ),
         histogram(
             "task_end_to_end_latency",

@@ -112,9 +112,11 @@ fn report() -> MetricsReport {
         end: Some(9),
         lag_records: Some(4),
         lag_seconds: Some(1.5),
+        delay_seconds: Some(0.02),
         end_to_end_latency: samples.histogram(),
     };
     let task = TaskReport {
+        unmatched: vec![("join".into(), 2)],
         holdup: Some({
             let mut wait = crate::metrics::BlockedTask::default();
             wait.task = "1_3".into();

@@ -167,8 +167,18 @@ pub(in crate::runtime) async fn require_whole(
     if retained.is_empty() || completeness.check_gap(admin, partition, -1).is_ok() {
         return Ok(());
     }
+    let gap = first_gap((timer, cluster, application_id), partition, retained.clone()).await?;
+    Ok(gap.map_or(Ok(()), |gap| completeness.check_gap(admin, partition, gap))?)
+}
+
+/// Reads a range until it finds a record that compaction has removed. See [`Consumer::first_gap`].
+pub(in crate::runtime) async fn first_gap(
+    (timer, cluster, application_id): (&Timer, &dyn Cluster, &str),
+    partition: &TopicPartition,
+    mut unread: Range<i64>,
+) -> AttemptResult<Option<i64>> {
     let config = ConsumerConfig::new(format!("{application_id}-start"), Isolation::ReadUncommitted);
-    let (waker, mut unread) = (Arc::new(ThreadWaker::default()), retained.clone());
+    let waker = Arc::new(ThreadWaker::default());
     let finder = cluster.gap_finder(&config, waker.clone())?;
     let mut consumer = finder.map_or_else(|| cluster.consumer_of(application_id, &config, waker), Ok)?;
     consumer.assign_range(partition, unread.clone())?;
@@ -182,8 +192,7 @@ pub(in crate::runtime) async fn require_whole(
             gap => Ok(gap),
         }
     };
-    let gap = poll_to_completion(timer, 2 * REQUEST_TIMEOUT, find_gap).await?;
-    Ok(gap.map_or(Ok(()), |gap| completeness.check_gap(admin, partition, gap))?)
+    poll_to_completion(timer, 2 * REQUEST_TIMEOUT, find_gap).await
 }
 
 /// Reads ranges on the calling thread. Its consumer can be reused for further ranges.

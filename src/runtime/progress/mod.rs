@@ -115,7 +115,7 @@ impl HorizonTracker {
         progress.pass_on_skips(&self.upstream);
         let is_short = self.machine.has_short_delay();
         let pace = if is_short { MIN_INTERVAL } else { INTERVAL / 2 };
-        progress.exchange(admin, layout, (is_regular || announces, pace), now);
+        progress.exchange(admin, (layout, &mut self.machine), (is_regular || announces, pace), now);
         if is_regular {
             progress.publish_readers(layout, now.elapsed);
         }
@@ -167,6 +167,6 @@ impl HorizonTracker {
     pub(in crate::runtime) fn close(&mut self, now: Now) {
         self.progress
             .iter_mut()
-            .for_each(|progress| progress.close(now.elapsed));
+            .for_each(|progress| progress.close(&self.machine, now.elapsed));
     }
 }

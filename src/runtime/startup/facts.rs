@@ -36,6 +36,7 @@ pub(super) enum Unknown {
     Unconvertible,
     Histories,
     WholeSince,
+    Backlog,
 }
 
 pub(super) type Known<T = ()> = std::result::Result<T, Unknown>;
@@ -153,6 +154,8 @@ pub(super) struct Facts {
     pub(super) unconvertible: Option<BTreeSet<String>>,
     pub(super) histories: Option<UnloadedHistories>,
     pub(super) whole_since: Option<WholeSince>,
+    /// Why old records of the streams cannot be processed in order.
+    pub(super) backlog: Option<Vec<Error>>,
 }
 
 impl Facts {
@@ -163,6 +166,13 @@ impl Facts {
     /// Returns the committed offsets, including those that an interrupted deployment left in the backup group.
     pub(super) fn offsets(&self) -> Known<&Offsets> {
         self.offsets.as_ref().ok_or(Unknown::Offsets)
+    }
+
+    pub(super) fn backlog(&self, topology: &Topology) -> Known<&[Error]> {
+        match topology.event_time().is_exact() {
+            true => self.backlog.as_deref().ok_or(Unknown::Backlog),
+            false => Ok(&[]),
+        }
     }
 
     /// Requests the bounds of several topics together.

@@ -40,7 +40,10 @@ fn counts(stream: &Stream, grace_ms: u64, emit: EmitStrategy) -> Stream {
 }
 
 fn advice(lines: Vec<String>) -> Vec<String> {
-    lines.into_iter().filter(|line| line.contains("sort_within")).collect()
+    lines
+        .into_iter()
+        .filter(|line| line.contains("behind their partition"))
+        .collect()
 }
 
 #[test]
@@ -81,7 +84,7 @@ fn a_sorted_copy_warns_of_records_beyond_its_bound() {
             .to("out")
     };
     let lines = advice(capture_warnings(|| assert_eq!(counted(&copy), 2)));
-    assert!(lines.len() == 1 && lines[0].contains("millis(3500)"), "{lines:#?}");
+    assert!(lines.len() == 1 && lines[0].contains("millis(5300)"), "{lines:#?}");
 }
 
 /// Operators whose result for a key can depend on the order of its records.
@@ -155,7 +158,7 @@ fn accepting_the_arrival_order_excuses_only_tables_and_aggregations() {
 
     let offers_risk = |define: &dyn Fn(&StreamsBuilder)| {
         let lines = advice(capture_warnings(|| assert_eq!(counted(define), 3)));
-        assert!(lines.len() == 1 && lines[0].contains("millis(3500)"), "{lines:#?}");
+        assert!(lines.len() == 1 && lines[0].contains("millis(5300)"), "{lines:#?}");
         lines[0].contains("builder.accept(Risk::ArrivalOrder)")
     };
     assert_eq!([offers_risk(&sums), offers_risk(&join)], [true, false]);
@@ -227,15 +230,15 @@ fn the_driver_warns_once_for_each_source_with_its_line_and_the_bound() {
     for part in [
         &place,
         "3457 ms",
-        ".sort_within(millis(3500))",
+        ".sort_within(millis(5300))",
         "unconfirmed",
-        "count=3 ",
+        "count=3",
         "in-0 offset 4 ",
     ] {
         assert!(lines[0].contains(part), "{part}: {}", lines[0]);
     }
     assert!(
-        lines[1].contains("days(700)") && lines[1].contains("wrong timestamps"),
+        !lines[1].contains("sort_within") && lines[1].contains("wrong timestamps"),
         "{}",
         lines[1]
     );
@@ -257,7 +260,7 @@ fn a_replay_counts_and_warns_once_for_all_partitions() {
     };
     let (count, lines) = run(RowOrder::Arrival);
     assert!(
-        count == 60 && lines.len() == 1 && lines[0].contains("millis(3500)"),
+        count == 60 && lines.len() == 1 && lines[0].contains("millis(5300)"),
         "{count} {lines:#?}"
     );
     assert_eq!(run(RowOrder::Sort), (0, Vec::new()));
@@ -297,7 +300,7 @@ async fn records_beyond_the_bound_count_everywhere_and_the_advice_covers_them() 
     for (bound_ms, count) in [(0, 3), (2_000, 2), (5_999, 1), (6_000, 0)] {
         let (counts, lines) = beyond_bound(keyed(bound_ms), &times).await;
         assert_eq!(counts, [count; 3], "{bound_ms}");
-        let advised = lines.iter().filter(|line| line.contains("sort_within(millis(6000))"));
+        let advised = lines.iter().filter(|line| line.contains("sort_within(millis(9000))"));
         assert_eq!(advised.count(), if count > 0 { 2 } else { 0 }, "{lines:#?}");
     }
     let with_grace = exact(|b| counts(&sorted(b, 2_000), 4_000, EmitStrategy::OnWindowClose).to("out"));

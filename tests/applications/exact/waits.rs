@@ -63,11 +63,11 @@ impl Run {
         writer
     }
 
-    /// Returns the lines of this instance. The names of its threads contain its ID.
+    /// Returns the waits of this instance. The names of its threads contain its ID.
     fn logged(&self) -> Vec<String> {
         log::captured()
             .lines()
-            .filter(|line| line.contains(&self.id))
+            .filter(|line| line.contains(&self.id) && line.contains("results wait"))
             .map(str::to_owned)
             .collect()
     }

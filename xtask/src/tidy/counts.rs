@@ -32,7 +32,7 @@ fn counts(files: &[File]) -> [(&'static str, Option<usize>, usize); 6] {
     let writer = members("dsl/src/topology/writer.rs", "struct TopologyWriter");
     let context = members("dsl/src/engine/context.rs", "struct TaskContext");
     [
-        ("kinds of entry in offset metadata", metadata_entries(files), 48),
+        ("kinds of entry in offset metadata", metadata_entries(files), 50),
         ("fields of the record of roles", roles, 61),
         ("kinds of internal topic", topics, 10),
         (

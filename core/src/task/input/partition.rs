@@ -24,6 +24,8 @@ pub struct InputProgress<'a> {
     pub next_ms: Option<i64>,
     /// The highest timestamp processed.
     pub newest_ms: Option<i64>,
+    /// The longest that a recent record of an ordered source took to arrive, while the task had caught up.
+    pub delay_ms: Option<i64>,
 }
 
 /// The state of one input while its thread interleaves tasks by timestamp (`interleave.rs`).
@@ -121,6 +123,7 @@ impl Input {
             committed: self.committed_offset(),
             next_ms: next_ms.or(self.order.next_time()).filter(is_valid_time),
             newest_ms: Some(buffer.partition_time).filter(is_valid_time),
+            delay_ms: self.order.largest_delay_ms(),
         }
     }
 

@@ -6,7 +6,7 @@ use super::Task;
 use crate::{
     clock::Now,
     cluster::{TopicPartition, internal::Consumer},
-    dsl::internal::Stamp,
+    dsl::internal::{OutOfOrder, Stamp},
     error::Result,
     task::input::{
         Input,
@@ -80,9 +80,9 @@ impl Task {
         Ok(advanced)
     }
 
-    /// Returns the number of records since the last call that were later than `max_delay` or `sort_within` allow.
+    /// Returns the records since the last call that were later than `max_delay` or `sort_within` allow.
     #[inline]
-    pub fn take_late_records(&mut self) -> u64 {
+    pub fn take_late_records(&mut self) -> OutOfOrder {
         self.inputs.take_late_records()
     }
 

@@ -14,6 +14,8 @@ use crate::{
 
 /// Shorter waits are not reported. This exceeds the default of `EventTime::max_delay`.
 pub const MIN_WAIT: Duration = Duration::from_secs(2);
+/// A source is reported once records have waited for it so long, with no longer gap than half of that.
+const QUIET_SOURCE: Duration = Duration::from_secs(20);
 
 /// Why results are not in the output yet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -21,6 +23,8 @@ pub enum Cause {
     UpstreamTransaction,
     /// An earlier record may still arrive in an ordered topology.
     Order(Awaited),
+    /// Results keep waiting for the `max_delay` of one source.
+    QuietSource,
     /// `max_task_idle` has not passed.
     EmptyPartition,
     /// A versioned global table has not been read to its end.
@@ -44,6 +48,8 @@ pub struct Wait {
     pub writer: Option<Arc<str>>,
     /// The time without progress.
     pub lasting: Duration,
+    /// For a quiet source, the largest delay of its producers.
+    pub delay_ms: Option<i64>,
 }
 
 impl Wait {
@@ -54,6 +60,7 @@ impl Wait {
             partition: None,
             writer: None,
             lasting: Duration::ZERO,
+            delay_ms: None,
         }
     }
 
@@ -99,6 +106,8 @@ struct OperatorProgress {
 #[derive(Default)]
 pub struct WaitTracker {
     blocked: Unchanged,
+    /// For each idle input that records have waited for: since when, when last, and the task's processed records at first.
+    quiet: BTreeMap<usize, (Duration, Duration, u64)>,
     uncommitted: Unchanged,
     inputs: BTreeMap<usize, Unchanged>,
     operators: BTreeMap<usize, OperatorProgress>,
@@ -118,6 +127,9 @@ impl WaitTracker {
             }
         }
         let blocked = wait_for_partition(task, now);
+        if let Some((wait, lasting)) = self.quiet_source(task, blocked.as_ref(), processed, now) {
+            add(wait, lasting);
+        }
         if let Some((lasting, wait)) = self
             .blocked
             .observe(blocked.as_ref().map(|_| processed), now)
@@ -151,6 +163,31 @@ impl WaitTracker {
             }
         }
         waits
+    }
+
+    /// Returns the source that keeps delaying the records of others, although they do get processed.
+    fn quiet_source(
+        &mut self,
+        task: &Task,
+        blocked: Option<&Wait>,
+        processed: u64,
+        now: Duration,
+    ) -> Option<(Wait, Duration)> {
+        self.quiet.retain(|_, (_, last, _)| now < *last + QUIET_SOURCE / 2);
+        if let Some(wait) = blocked.filter(|wait| matches!(wait.cause, Cause::Order(Awaited::IdlePartition(_)))) {
+            let is_awaited = |input: &Input| input.partition().topic == wait.subject && input.unprocessed_count() == 0;
+            let n = task.inputs.iter().position(is_awaited)?;
+            self.quiet.entry(n).or_insert((now, now, processed)).1 = now;
+        }
+        let mut all = self.quiet.iter();
+        let (n, (since, ..)) =
+            all.find(|(_, (since, last, before))| *last >= *since + QUIET_SOURCE && processed > *before)?;
+        let input = task.inputs.get(*n)?;
+        let wait = Wait {
+            delay_ms: input.progress().delay_ms,
+            ..Wait::of_input(Cause::QuietSource, input)
+        };
+        Some((wait, now - *since))
     }
 }
 

@@ -1,33 +1,53 @@
-//! Combines the disorder that the tasks have seen into one warning for each source, which advises a bound for sorting.
+//! Combines the disorder that the tasks have seen in the last minute into one message for each source, which advises a bound.
 //!
-//! The warning waits until the bound has stopped growing. It is repeated only if that bound turns out to be too short.
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+//! The message waits until the bound has stopped growing. It is repeated only if that bound turns out to be too short, or
+//! much too long.
+use std::{
+    collections::{BTreeMap, VecDeque},
+    sync::Arc,
+    time::Duration,
+};
 
-use super::{Behind, Disorder, OrderNeed};
+use super::{Behind, Disorder, OrderNeed, OutOfOrder};
 use crate::engine::TaskGraph;
 
 /// How long the advised bound must stay the same before it is logged.
 const SETTLE_TIME: Duration = Duration::from_secs(2);
-/// The shortest time between two warnings about one source.
+/// The time that a message covers, and the shortest between two about one source.
 const INTERVAL: Duration = Duration::from_secs(60);
+const BUCKET: Duration = Duration::from_secs(10);
 const HOUR_MS: i64 = 3_600_000;
+/// No bound is advised for a record that is further behind.
+const DAY_MS: i64 = 24 * HOUR_MS;
 /// The functions that create a duration, each with its milliseconds and the first value for which the next one is used.
-const UNITS: [(&str, i64, i64); 4] = [
-    ("millis", 1, 10_000),
-    ("seconds", 1_000, 600),
-    ("minutes", 60_000, 600),
-    ("hours", HOUR_MS, 240),
-];
+const UNITS: [(&str, i64, i64); 3] = [("millis", 1, 10_000), ("seconds", 1_000, 600), ("minutes", 60_000, 600)];
 
 /// The disorder that an instance, a replay or a test driver has seen, by source.
 #[derive(Debug, Default)]
 pub struct DisorderLog(BTreeMap<String, SourceDisorder>);
 
+/// The disorder of one source in the last minute.
+#[derive(Debug)]
+pub struct RecentDisorder {
+    /// The number of records.
+    pub records: u64,
+    /// Whether none of them is a fault.
+    pub is_jitter: bool,
+    /// When the last record was collected.
+    pub seen_at: Duration,
+    /// The message, with its advice.
+    pub text: String,
+}
+
 #[derive(Debug)]
 struct SourceDisorder {
     need: Arc<OrderNeed>,
-    behind: Behind,
+    total: OutOfOrder,
+    /// What was collected, each from its time on.
+    recent: VecDeque<(Duration, Behind)>,
     seen_at: Duration,
+    /// The bound of the last message or the next, and whether that is about more than jitter.
+    advice: Option<(Option<i64>, bool)>,
     /// Set while the log lacks the current advice.
     log_at: Option<Duration>,
     silent_until: Duration,
@@ -36,7 +56,7 @@ struct SourceDisorder {
 impl TaskGraph {
     fn disorder(&self) -> impl Iterator<Item = &Disorder> {
         let all = self.entries.iter().filter_map(|entry| entry.disorder.as_ref());
-        all.filter(|disorder| disorder.behind.borrow().records > 0)
+        all.filter(|disorder| disorder.behind.borrow().all.records > 0)
     }
 
     /// Whether [`DisorderLog::collect`] would find records.
@@ -46,25 +66,28 @@ impl TaskGraph {
 }
 
 impl DisorderLog {
-    /// Takes what a task has counted since the last call. Returns the number of those records, apart from those of sorted
-    /// sources, which are counted as they are sorted, whatever operators follow.
-    pub fn collect(&mut self, graph: &TaskGraph, now: Duration) -> u64 {
-        let mut records = 0;
+    /// Takes what a task has counted since the last call. Returns those records, apart from those that the task counts itself:
+    /// the late ones, and all of sorted sources.
+    pub fn collect(&mut self, graph: &TaskGraph, now: Duration) -> OutOfOrder {
+        let mut found = OutOfOrder::default();
         for Disorder { need, behind, .. } in graph.disorder() {
             let source = self.0.entry(need.source.clone()).or_insert_with(|| SourceDisorder {
                 need: need.clone(),
-                behind: Behind::default(),
+                total: OutOfOrder::default(),
+                recent: VecDeque::new(),
                 seen_at: now,
-                log_at: Some(now + SETTLE_TIME),
+                advice: None,
+                log_at: None,
                 silent_until: now,
             });
             let behind = behind.take();
             if need.sorted_within_ms.is_none() {
-                records += behind.records - behind.late_records;
+                found.records += behind.all.records - behind.late_records;
+                found.misordered += behind.all.misordered.saturating_sub(behind.late_records);
             }
             source.add(behind, now);
         }
-        records
+        found
     }
 
     /// Returns the number of all records out of order, given the number that the caller got too late to sort.
@@ -72,29 +95,42 @@ impl DisorderLog {
         let count = |is_sorted: bool| -> u64 {
             let sources = self.0.values();
             let sources = sources.filter(|source| source.need.sorted_within_ms.is_some() == is_sorted);
-            sources.map(|source| source.behind.records).sum()
+            sources.map(|source| source.total.records).sum()
         };
         // The caller does not sort the records that the topology itself writes to a source.
         count(false) + count(true).max(too_late)
     }
 
-    /// Returns the number of records of each source, when the last one was collected, and the text of the warning.
-    pub fn sources(&self) -> impl Iterator<Item = (u64, Duration, String)> {
-        let sources = self.0.values();
-        sources.map(|source| (source.behind.records, source.seen_at, source.text()))
+    /// Returns the number of all records that were behind their partition, without jitter.
+    pub fn misordered(&self) -> u64 {
+        self.0.values().map(|source| source.total.misordered).sum()
     }
 
-    /// Logs the warnings that are due. `Duration::MAX` logs all.
+    /// Returns the sources that have had disorder in the last minute.
+    pub fn recent(&self, now: Duration) -> impl Iterator<Item = RecentDisorder> {
+        self.0.values().filter_map(move |source| {
+            let behind = Some(source.last_minute(now)).filter(|behind| behind.all.records > 0)?;
+            Some(RecentDisorder {
+                records: behind.all.records,
+                is_jitter: behind.all.misordered == 0,
+                seen_at: source.seen_at,
+                text: text(&source.need, &behind),
+            })
+        })
+    }
+
+    /// Logs the messages that are due. `Duration::MAX` logs all.
     pub fn log_due(&mut self, now: Duration) {
         for source in self.0.values_mut() {
             if source.log_at.take_if(|at| *at <= now).is_none() {
                 continue;
             }
             source.silent_until = now.checked_add(INTERVAL).unwrap_or_default();
-            let (count, furthest, text) = (source.behind.records, &source.behind.furthest, source.text());
-            match source.need.is_ordered {
-                true => tracing::warn!(count, furthest, "{text}"),
-                false => tracing::info!(count, furthest, "{text}"),
+            let behind = source.last_minute(source.seen_at);
+            let (count, text) = (behind.all.records, text(&source.need, &behind));
+            match behind.all.misordered {
+                0 => tracing::info!(count, "{text}"),
+                _ => tracing::warn!(count, "{text}"),
             }
         }
     }
@@ -102,41 +138,69 @@ impl DisorderLog {
 
 impl SourceDisorder {
     fn add(&mut self, behind: Behind, now: Duration) {
-        let advice = rounded_up(self.distance_ms());
-        self.behind.records += behind.records;
+        self.total.add(behind.all);
         self.seen_at = now;
-        if behind.max_ms > self.behind.max_ms {
-            (self.behind.max_ms, self.behind.furthest) = (behind.max_ms, behind.furthest);
+        match self.recent.back_mut().filter(|(at, _)| now < *at + BUCKET) {
+            Some((_, bucket)) => bucket.add(&behind),
+            None => self.recent.push_back((now, behind)),
         }
-        if rounded_up(self.distance_ms()) != advice {
-            self.log_at = Some(self.silent_until.max(now + SETTLE_TIME));
+        self.recent.retain(|(at, _)| now < *at + INTERVAL + BUCKET);
+        let behind = self.last_minute(now);
+        let (bound_ms, is_fault) = (advised_ms(&behind), behind.all.misordered > 0);
+        // The margin of the logged bound covers a little growth.
+        let holds = |(known_ms, was_fault): (Option<i64>, bool)| {
+            let is_close = |(known, new): (i64, i64)| (known / 4..=known + known / 4).contains(&new);
+            was_fault == is_fault && known_ms.zip(bound_ms).map_or(known_ms == bound_ms, is_close)
+        };
+        if !self.advice.is_some_and(holds) {
+            self.advice = Some((bound_ms, is_fault));
+            let settled_at = self.silent_until.max(now + SETTLE_TIME);
+            // A fault must be logged before it leaves the last minute.
+            self.log_at = Some(settled_at.min(self.log_at.map_or(settled_at, |at| at + SETTLE_TIME / 2)));
         }
     }
 
-    /// Returns the bound that would have covered all records. A sorted source measures from its watermark.
-    fn distance_ms(&self) -> i64 {
-        self.behind
-            .max_ms
-            .saturating_add(self.need.sorted_within_ms.unwrap_or(0))
-    }
-
-    fn text(&self) -> String {
-        let (need, ms) = (&*self.need, self.distance_ms());
-        let (source, operator, (unit, value)) = (&need.source, &need.operator, rounded_up(ms));
-        let depends = if need.is_by_key { "may depend" } else { "depends" };
-        let problem = format!(
-            "records of {source} are up to {ms} ms behind their partition, and {operator} {depends} on their order"
-        );
-        if need.reads_requests {
-            return format!(
-                "{problem}; requests cannot be sorted, so use their Kafka timestamps with message.timestamp.type=LogAppendTime"
-            );
+    fn last_minute(&self, now: Duration) -> Behind {
+        let mut all = Behind::default();
+        for (_, behind) in self.recent.iter().filter(|(at, _)| now < *at + INTERVAL + BUCKET) {
+            all.add(behind);
         }
+        all
+    }
+}
+
+/// Returns one and a half times the distance that covers 99 % of the records. Of ten or more, one is always left out.
+fn advised_ms(behind: &Behind) -> Option<i64> {
+    let plausible = || behind.distances.range(..=DAY_MS);
+    let records: u64 = plausible().map(|(_, count)| count).sum();
+    let (outliers, mut further) = (if records < 10 { 0 } else { records.div_ceil(100) }, 0);
+    let (ms, _) = plausible().rev().find(|(_, count)| {
+        further += **count;
+        further > outliers
+    })?;
+    Some(ms + (ms + 1) / 2)
+}
+
+fn text(need: &OrderNeed, behind: &Behind) -> String {
+    let depends = if need.is_by_key { "may depend" } else { "depends" };
+    let mut text = format!(
+        "records of {} are behind their partition, and {} {depends} on their order",
+        need.source, need.operator
+    );
+    if need.is_ordered && behind.all.misordered == 0 {
+        text += "; this is jitter of the producers, which gives the same result in every run";
+    }
+    if need.reads_requests {
+        text += "; requests cannot be sorted, so use their Kafka timestamps with message.timestamp.type=LogAppendTime";
+    } else if let Some(ms) = advised_ms(behind) {
         let place = match &need.written_by {
             Some(application) => format!("the sources of {application}, and let no other producer write the topic"),
             None => "the Consumed of that source".to_owned(),
         };
-        let mut text = format!("{problem}; set `.sort_within({unit}({value}))` on {place}");
+        text += &format!(
+            "; to sort nearly all of them, set `.sort_within({})` on {place}",
+            duration_call(ms)
+        );
         if !need.is_ordered {
             text += ", with EventTime::ordered()";
         }
@@ -144,20 +208,29 @@ impl SourceDisorder {
             text += ", or add `builder.accept(Risk::ArrivalOrder);` if the last row of a key in its partition is the right one \
                      for every table, and every function of `reduce` and `aggregate` is commutative";
         }
-        if ms > HOUR_MS {
-            text += "; sorted results wait that long, so first check for wrong timestamps, and make a table with old rows \
-                     versioned, or load it before the stream starts; if the table has a custom extractor, check its \
-                     Consumed::tombstone_time";
-        }
-        text
     }
+    text += &format!("; the furthest is {}", behind.furthest);
+    if behind.max_ms > HOUR_MS {
+        text += ", so check for wrong timestamps";
+        if need.is_table {
+            text += "; if the table begins with a snapshot, give Consumed::snapshot_until the Kafka timestamp of its last row";
+        }
+        if need.is_table && need.has_own_time {
+            text += ", and check its Consumed::tombstone_time";
+        }
+    }
+    text
 }
 
-/// Returns a unit and a value with two significant digits that cover `ms`.
-fn rounded_up(ms: i64) -> (&'static str, u64) {
-    let fitting = UNITS.iter().find(|(_, unit_ms, limit)| ms < unit_ms * limit);
-    let (unit, unit_ms) = fitting.map_or(("days", 24 * HOUR_MS), |(unit, unit_ms, _)| (*unit, *unit_ms));
-    let value = ms.unsigned_abs().div_ceil(unit_ms.unsigned_abs());
+/// Rounds up to two significant digits.
+pub(super) fn rounded_up(value: i64) -> i64 {
     let step = 10_u64.pow(value.max(10).ilog10() - 1);
-    (unit, value.next_multiple_of(step))
+    value.unsigned_abs().next_multiple_of(step).try_into().unwrap_or(value)
+}
+
+/// Returns the code for a round duration that covers `ms`, such as `seconds(15)`.
+pub fn duration_call(ms: i64) -> String {
+    let fitting = UNITS.iter().find(|(_, unit_ms, limit)| ms < unit_ms * limit);
+    let (unit, unit_ms) = fitting.map_or(("hours", HOUR_MS), |(unit, unit_ms, _)| (*unit, *unit_ms));
+    format!("{unit}({})", rounded_up(ms.saturating_add(unit_ms - 1) / unit_ms))
 }

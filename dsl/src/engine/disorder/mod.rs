@@ -11,11 +11,17 @@ use std::{
     sync::Arc,
 };
 
-pub use log::DisorderLog;
+pub use log::{DisorderLog, RecentDisorder, duration_call};
 
 use self::jumps::Jumps;
-use super::{RawRecord, SourceIndex, TaskContext, TaskGraph, warnings::unit_hint};
+use super::{
+    RawRecord, SourceIndex, TaskContext, TaskGraph,
+    warnings::{date, is_date, unit_hint},
+};
 
+/// A record is *jitter* if it has a Kafka timestamp, is at most this far behind its partition, and the clock has not passed it.
+/// Two producers of one topic cause that, and it gives the same result in every run.
+pub const JITTER_MS: i64 = 1_000;
 /// The value of `Disorder::highest` until the time of the partition is known.
 const UNKNOWN: i64 = i64::MIN;
 
@@ -38,17 +44,55 @@ pub(crate) struct OrderNeed {
     pub(crate) reads_requests: bool,
     /// Whether the topology promises any order. Otherwise disorder is normal, as in Kafka Streams, and logged at level INFO.
     pub(crate) is_ordered: bool,
+    pub(crate) is_table: bool,
+    /// Whether a function extracts the event time.
+    pub(crate) has_own_time: bool,
+}
+
+/// A number of records that were processed out of order.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct OutOfOrder {
+    /// All of them.
+    pub records: u64,
+    /// Those of an ordered topology that are not jitter.
+    pub misordered: u64,
+}
+
+impl OutOfOrder {
+    /// Adds another count.
+    pub fn add(&mut self, other: Self) {
+        (self.records, self.misordered) = (self.records + other.records, self.misordered + other.misordered);
+    }
+
+    /// Adds one record.
+    pub fn count(&mut self, is_misordered: bool) {
+        (self.records, self.misordered) = (self.records + 1, self.misordered + u64::from(is_misordered));
+    }
 }
 
 /// Records that were behind their partition by more than the tolerance.
 #[derive(Debug, Default)]
 struct Behind {
-    records: u64,
+    all: OutOfOrder,
     /// How many of them the task has also counted as later than `max_delay`.
     late_records: u64,
+    /// Their number by the rounded distance from the newest record of their partition.
+    distances: BTreeMap<i64, u64>,
     max_ms: i64,
-    /// The position of the record that was furthest behind.
+    /// Describes the record with that distance.
     furthest: String,
+}
+
+impl Behind {
+    fn add(&mut self, other: &Self) {
+        self.all.add(other.all);
+        for (distance, count) in &other.distances {
+            *self.distances.entry(*distance).or_default() += count;
+        }
+        if other.max_ms > self.max_ms {
+            (self.max_ms, self.furthest) = (other.max_ms, other.furthest.clone());
+        }
+    }
 }
 
 /// Follows the timestamps of one source topic, or of the topics of one pattern, in one task.
@@ -58,6 +102,8 @@ pub(crate) struct Disorder {
     pub(super) start_ms: i64,
     /// For a sorted source, the highest time that sorting has passed, even if no record has that time.
     highest: Cell<i64>,
+    /// The offset of the last record that was not behind, or -1.
+    highest_offset: Cell<i64>,
     /// For a pattern, it replaces `highest`.
     highest_by_topic: Option<RefCell<BTreeMap<Rc<str>, i64>>>,
     jumps: Option<Jumps>,
@@ -73,6 +119,7 @@ impl Disorder {
             need,
             start_ms: 0,
             highest: Cell::new(UNKNOWN),
+            highest_offset: Cell::new(-1),
             highest_by_topic: is_pattern.then(RefCell::default),
             jumps: cx.exact_rules.is_exact.then(Jumps::default),
             late_ms: Cell::new(UNKNOWN),
@@ -99,6 +146,9 @@ impl Disorder {
             Some(all) => advance_topic(&mut all.borrow_mut(), topic, timestamp),
         };
         let behind_ms = highest.max(0) - timestamp;
+        if behind_ms < 0 {
+            self.highest_offset.set(cx.offset());
+        }
         if let Some(jumps) = &self.jumps {
             jumps.observe(cx, timestamp, behind_ms);
         }
@@ -107,18 +157,34 @@ impl Disorder {
 
     #[inline(never)]
     pub(super) fn count(&self, cx: &TaskContext, record: &RawRecord<'_>, timestamp: i64, behind_ms: i64) {
-        let mut behind = self.behind.borrow_mut();
-        behind.records += 1;
-        behind.late_records += u64::from(self.late_ms.replace(UNKNOWN) == timestamp);
-        if behind_ms > behind.max_ms {
-            let (topic, hint) = (record.topic.unwrap_or_default(), unit_hint(timestamp));
-            behind.max_ms = behind_ms;
-            behind.furthest = format!(
-                "{topic}-{} offset {} at {timestamp}{hint}",
-                cx.partition(),
-                record.offset
-            );
+        let (need, mut behind) = (&*self.need, self.behind.borrow_mut());
+        // A sorted source measures from the time that sorting has passed.
+        let distance_ms = behind_ms.saturating_add(need.sorted_within_ms.unwrap_or(0));
+        let is_late = self.late_ms.replace(UNKNOWN) == timestamp;
+        (behind.all).count(need.is_ordered && (is_late || need.has_own_time || distance_ms > JITTER_MS));
+        behind.late_records += u64::from(is_late);
+        *behind.distances.entry(log::rounded_up(distance_ms)).or_default() += 1;
+        if distance_ms > behind.max_ms {
+            let (topic, partition, offset) = (record.topic.unwrap_or_default(), cx.partition(), record.offset);
+            let (time, hint) = (date(timestamp), unit_hint(timestamp));
+            let newest = self.describe_newest(cx, timestamp.saturating_add(distance_ms));
+            behind.max_ms = distance_ms;
+            behind.furthest =
+                format!("{topic}-{partition} offset {offset} at {time}, {distance_ms} ms behind {newest}{hint}");
         }
+    }
+
+    /// Either of two records that are far apart may have the wrong timestamp.
+    fn describe_newest(&self, cx: &TaskContext, time: i64) -> String {
+        let is_known = self.need.sorted_within_ms.is_none() && self.highest_by_topic.is_none();
+        let mut text = match self.highest_offset.get() {
+            offset @ 0.. if is_known => format!("offset {offset} at {}", date(time)),
+            _ => date(time),
+        };
+        if time - JITTER_MS > cx.real_time_ms().max(cx.earliest_now_ms.get()) && is_date(cx.real_time_ms()) {
+            text += ", which has moved stream time into the future";
+        }
+        text
     }
 }
 

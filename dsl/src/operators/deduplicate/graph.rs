@@ -88,7 +88,10 @@ fn add_placed_ids(writer: &mut TopologyWriter, mut store: StoreBuilder, node: &A
 fn add_ids(writer: &mut TopologyWriter, mut store: StoreBuilder, node: &Arc<str>) {
     // An exact topology must also recognize a duplicate that is `max_delay` late.
     if let (StoreKind::Window { retention_ms, .. }, true) = (&mut store.spec.kind, writer.event_time.exact) {
-        *retention_ms = retention_ms.saturating_add(whole_millis(writer.event_time.producer_delay()));
+        *retention_ms = retention_ms.saturating_add(whole_millis(crate::topology::longest_delay(
+            &writer.timings,
+            writer.event_time,
+        )));
     }
     writer.add_store(store, from_ref(node));
 }

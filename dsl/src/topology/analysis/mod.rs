@@ -11,6 +11,7 @@
 //! - `outputs` finds the tasks that write each output topic, and how far its timestamps can be behind them.
 //! - `own_updates` reorders the children of a fork or the topics of a lane.
 //! - `ties` orders the source topics for records with equal timestamps.
+//! - `timings` collects what is known about the time of each source topic.
 //! - `exact_rules` derives the rules that an exact topology applies at run time.
 pub(crate) mod changelog_order;
 mod clocks;
@@ -26,6 +27,7 @@ pub(crate) mod routes;
 mod ties;
 pub(crate) mod time_dependence;
 pub(super) mod time_flow;
+pub(crate) mod timings;
 
 use std::{collections::HashMap, sync::Arc};
 
@@ -104,7 +106,10 @@ impl Analysis {
     /// Also extends the retention of stores whose clocks lag.
     pub(super) fn new(writer: &mut TopologyWriter, subtopologies: &mut [Subtopology], checked: Checked) -> Self {
         let exact_rules = exact_rules::plan(&checked.plan(writer));
-        let Checked { time, order, .. } = checked;
+        let Checked { time, mut order, .. } = checked;
+        if writer.event_time.exact {
+            timings::complete(writer, &mut order.timings);
+        }
         let clocks = clocks::plan(writer, subtopologies, &order, &time);
         let (nodes, stores) = (&writer.nodes, &writer.stores);
         if writer.event_time != EventTime::default() {
@@ -150,6 +155,11 @@ impl<'a> TopologyPlan<'a> {
             .version
             .as_ref()
             .map_or(&self.0.inner.analysis.order, |version| &version.order)
+    }
+
+    /// Returns the longest `max_delay` of any source.
+    pub fn longest_delay(self) -> std::time::Duration {
+        timings::longest_delay(&self.order_plan().timings, self.0.event_time())
     }
 
     pub fn history_plan(self) -> &'a HistoryPlan {

@@ -1,5 +1,8 @@
 //! Derives how far the records of each source may be behind their partition before a result changes.
-use std::{collections::BTreeSet, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use millstream_state::StoreKind;
 
@@ -51,6 +54,41 @@ pub(crate) fn unstated_bounds(builder: &Builder, writer: &TopologyWriter) -> imp
     })
 }
 
+/// Returns whether a record of the node waits alone if it is ahead of its neighbours.
+pub(super) fn holds_fast_records(writer: &TopologyWriter, source: usize) -> bool {
+    let node = &writer.nodes[source];
+    let topic = (node.source_topics().first()).filter(|_| node.topic_kind() == Some(TopicKind::External));
+    let has_own_time = |topic: &&TopicRef| writer.timings.get(topic.name()).is_some_and(|own| own.has_own_time);
+    let Some(topic) = topic.filter(|topic| writer.event_time.exact && has_own_time(topic)) else {
+        return false;
+    };
+    let reached = reached_from(writer, source);
+    // With that risk, the last row of a key in an unsorted partition is the right one, whatever its time.
+    let is_table = |n: &usize| writer.nodes[*n].operator.updates != Updates::Every && may_depend_on_order(writer, *n);
+    let keeps_order = writer.accepted.contains(&Risk::ArrivalOrder)
+        && !writer.sort_bounds.contains_key(topic.name())
+        && reached.iter().any(is_table);
+    !keeps_order && !reads_requests(writer, &reached)
+}
+
+/// Returns the stores that depend on the order of a source, each with how far a record may be behind.
+pub(super) fn tolerances_ms(writer: &TopologyWriter, source: usize) -> BTreeMap<Arc<str>, i64> {
+    let (reached, mut found) = (reached_from(writer, source), BTreeMap::new());
+    for &index in &reached {
+        let node = &writer.nodes[index];
+        let by_key = needs_order_by_key(writer, index, &reached).then_some(0);
+        for (store, ms) in node
+            .stores
+            .iter()
+            .zip(by_key.or(tolerance_ms(writer, node, &reached)).into_iter().cycle())
+        {
+            let known = found.entry(store.clone()).or_insert(ms);
+            *known = ms.min(*known);
+        }
+    }
+    found
+}
+
 /// Returns an operator that tolerates no disorder of the source, and whether only the order within a key matters to any.
 fn first_without_grace(writer: &TopologyWriter, source: usize) -> Option<(usize, bool)> {
     let nodes = &writer.nodes;
@@ -100,15 +138,18 @@ fn need_of(writer: &TopologyWriter, source: usize) -> Option<OrderNeed> {
     let (tolerance_ms, operator) = by_key.map(|n| (0, *n)).or(certain).or(output)?;
     let names = Vec::from_iter(topics.iter().map(|topic| format!("`{}`", topic.name())));
     let site = writer.sites.get(&nodes[source].name).copied().unwrap_or_default();
+    let options = writer.timings.get(topics.first()?.name());
     Some(OrderNeed {
         source: site.append_location(names.join(", ")),
         operator: writer.name_with_location(operator),
         tolerance_ms,
         is_by_key: by_key.is_some(),
         sorted_within_ms: bound.copied().map(whole_millis),
-        written_by: writer.written_by.get(topics.first()?.name()).cloned(),
+        written_by: options.and_then(|options| options.written_by.clone()),
         reads_requests: reads_requests(writer, &reached),
         is_ordered: writer.event_time.ordered,
+        is_table: writer.history.journal.tables.contains(topics.first()?.name()),
+        has_own_time: options.is_some_and(|options| options.has_own_time),
     })
 }
 

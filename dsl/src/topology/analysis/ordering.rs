@@ -14,10 +14,13 @@ use super::time_flow::TimeFlow;
 use crate::{
     ordered::IntoOrdered,
     topology::{
-        Nodes, SinkTarget, SortBounds, SourceTopics, StoreBuilder, TopicKind, TopicRef, TopologyWriter, WrittenBy,
+        Nodes, SinkTarget, SortBounds, SourceTopics, StoreBuilder, Timings, TopicKind, TopicRef, TopologyWriter,
+        analysis::order_needs,
         derivation::senders,
         group::groups,
-        node::{Node, NodeKind, descendants, internal_sink, is_internal, reachable, store_owner, topic_readers},
+        node::{
+            Node, NodeKind, descendants, internal_sink, is_internal, reachable, store_owner, timing, topic_readers,
+        },
         operator::{Output, Time, Values},
     },
 };
@@ -36,7 +39,8 @@ pub struct OrderPlan {
     pub writers: Vec<Writer>,
     pub sort_bounds: SortBounds,
     /// These topics also have a sort bound, of zero.
-    pub written_by: WrittenBy,
+    pub written_by: BTreeMap<Arc<str>, Arc<str>>,
+    pub timings: Timings,
 }
 
 /// Inputs of a sub-topology that are processed in event-time order.
@@ -80,6 +84,10 @@ impl OrderPlan {
             .filter(|_| !is_internal(topic))
     }
 
+    pub fn timing(&self, topic: &TopicRef) -> Option<&super::timings::SourceTiming> {
+        self.timings.get(topic.name()).filter(|_| !is_internal(topic))
+    }
+
     /// Returns the index of the lane that reads a topic.
     pub fn lane_of(&self, topic: &TopicRef) -> Option<usize> {
         self.lanes.iter().position(|lane| lane.topics.contains(topic))
@@ -101,12 +109,14 @@ impl OrderPlan {
 
 /// Checks the settings, renames the repartition topics, and disables caches that would let commits decide the order.
 pub(crate) fn prepare(writer: &mut TopologyWriter) {
+    super::timings::check(writer);
     if !writer.event_time.ordered {
         if !writer.event_time.slack.is_zero() || writer.event_time.max_delay.is_some() {
             writer.invalid_argument(&"event_time".into(), "slack and max_delay require EventTime::ordered()");
         }
         if let Some(topic) = writer.sort_bounds.keys().next().cloned() {
-            let option = writer.written_by.get(&topic).map_or("sort_within", |_| "written_by");
+            let application = writer.timings.get(&topic).and_then(|timing| timing.written_by.as_ref());
+            let option = application.map_or("sort_within", |_| "written_by");
             writer.invalid_argument(
                 &topic,
                 format!("{option} requires StreamsBuilder::exact() or EventTime::ordered()"),
@@ -242,7 +252,9 @@ pub(super) fn plan(
     if !writer.event_time.ordered {
         return (plan, lanes_by_node, conflicts);
     }
-    (plan.sort_bounds, plan.written_by) = (writer.sort_bounds.clone(), writer.written_by.clone());
+    (plan.sort_bounds, plan.timings) = (writer.sort_bounds.clone(), writer.timings.clone());
+    let timings = writer.timings.iter();
+    plan.written_by = (timings.filter_map(|(topic, own)| Some((topic.clone(), own.written_by.clone()?)))).into_map();
     let sources = sources_to_order(writer, groups, time);
     let feeds = feeds(&sources);
     let labels = lane_labels(&sources, &feeds, &mut conflicts);
@@ -351,14 +363,20 @@ fn sources_to_order<'a>(writer: &'a TopologyWriter, groups: &[Vec<usize>], time:
             nodes: downstream,
         })
     };
+    // Only a lane can hold a fast record. These come last, so that the other topics keep their ranks.
+    let protects_clock = |members: &[usize]| {
+        members.iter().any(|n| timing(&nodes[*n]).is_some())
+            && members.iter().any(|n| order_needs::holds_fast_records(writer, *n))
+    };
     let mut sources = Vec::new();
     for (id, members) in (0..).zip(groups) {
-        if needs_ordering(members) && !members.iter().any(|n| nodes[*n].is_global_source()) {
+        if (needs_ordering(members) || protects_clock(members)) && !members.iter().any(|n| nodes[*n].is_global_source())
+        {
             let acts_on_time = members.iter().any(acts_on_time);
             sources.extend(members.iter().filter_map(|n| source(*n, id, acts_on_time)));
         }
     }
-    sources.sort_by_key(|source| source.index);
+    sources.sort_by_cached_key(|source| (!needs_ordering(&groups[source.subtopology as usize]), source.index));
     sources
 }
 

@@ -64,6 +64,19 @@ fn needs(writer: &TopologyWriter, declared: &[TopicRef]) -> Needs {
     needs
 }
 
+/// Returns each source topic of a joined table, with each other one whose records look up its rows.
+pub(super) fn joined_topics(writer: &TopologyWriter) -> BTreeSet<(Arc<str>, Arc<str>)> {
+    let (nodes, mut pairs) = (&writer.nodes, BTreeSet::new());
+    for &lookup in (writer.table_reads.iter()).filter_map(|read| writer.by_name.get(&read.node)) {
+        let writers = table_writers(nodes, lookup).filter(|n| *n != lookup).collect();
+        for table in sources(nodes, writers, false) {
+            let streams = sources(nodes, vec![lookup], false).filter(|stream| *stream != table);
+            pairs.extend(streams.map(|stream| (table.name().clone(), stream.name().clone())));
+        }
+    }
+    pairs
+}
+
 /// Appends a topic after those that it needs. Fails with a join that needs one of the `open` topics first, and both topics.
 fn place(
     topic: usize,

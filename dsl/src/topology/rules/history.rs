@@ -2,7 +2,7 @@
 use super::Plan;
 use crate::topology::{
     Hazard, Risk,
-    node::{reachable_from, store_owner, topic_readers},
+    node::{reachable_from, store_owner, topic_readers, with_upstream},
     operator::History,
 };
 
@@ -16,7 +16,11 @@ pub(super) fn joined_without(plan: &Plan<'_>, index: usize) -> Option<Hazard> {
         // The parts of a cogroup only add to their store, and a global table is loaded first.
         let is_cogroup = own.stores == nodes[*owner].stores && own.children == nodes[*owner].children;
         let is_global = plan.flows[*owner].inputs.iter().any(|n| nodes[*n].is_global_source());
-        !plan.flows[*owner].has_history && !is_cogroup && !is_global && !own.stores_replies()
+        let mut topics = with_upstream(nodes, *owner)
+            .into_iter()
+            .flat_map(|n| nodes[n].source_topics());
+        let has_snapshot = topics.any(|topic| plan.order.timing(topic).is_some_and(|own| own.snapshot_ms.is_some()));
+        !plan.flows[*owner].has_history && !has_snapshot && !is_cogroup && !is_global && !own.stores_replies()
     };
     let mut owners = own.stores.iter().filter_map(|store| store_owner(nodes, store));
     let text = match own.operator.history {
@@ -25,7 +29,7 @@ pub(super) fn joined_without(plan: &Plan<'_>, index: usize) -> Option<Hazard> {
         ),
         _ => format!(
             "{name} joins history with {}, which has none, so records from before the start of that topic find no match; read \
-             that topic with history_before too",
+             that topic with history_before too, or a table with snapshot_until",
             plan.writer.name_with_location(owners.find(lacks_history)?)
         ),
     };

@@ -5,6 +5,7 @@
 //! topic. Such a partition gets markers, and its time is read from its offset metadata. Both ways carry the same promises, so
 //! instances need not agree on one, and a lost report only delays results.
 
+mod ages;
 mod channel;
 mod finish;
 mod outputs;
@@ -15,8 +16,10 @@ mod upstream;
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
+use ages::Ages;
 use channel::Channel;
 pub(crate) use finish::{Chain, Finished, InputTimes};
+use millstream_core::internal::progress::HorizonMachine;
 use outputs::Outputs;
 use peers::{HEARTBEAT_INTERVAL, Peers, is_awaited};
 use report::{Report, TopicReport};
@@ -62,6 +65,7 @@ pub(super) struct ProgressExchange {
     /// When the channel last worked or was first needed, and whether a failure since then has been logged.
     outage: Option<(Duration, bool)>,
     peers: Peers,
+    ages: Ages,
     /// The last report, unless an instance may have missed it.
     sent: Option<Report>,
     unreported_since: Option<Duration>,
@@ -95,6 +99,7 @@ impl ProgressExchange {
             receive_at: Duration::ZERO,
             outage: None,
             peers: Peers::default(),
+            ages: Ages::default(),
             sent: None,
             unreported_since: None,
             committed_positions: BTreeMap::new(),
@@ -133,7 +138,7 @@ impl ProgressExchange {
     pub(super) fn exchange(
         &mut self,
         admin: &mut dyn Admin,
-        layout: &Layout,
+        (layout, machine): (&Layout, &mut HorizonMachine),
         (is_due, max_pause): (bool, Duration),
         now: Now,
     ) {
@@ -143,10 +148,11 @@ impl ProgressExchange {
         let channel = self.channel.take().map_or_else(|| self.open(admin, layout, now), Ok);
         let exchanged = channel.and_then(|mut channel| {
             if now.elapsed >= self.receive_at {
-                self.receive(&mut channel, max_pause, now)?;
+                self.receive(&mut channel, machine, max_pause, now)?;
             }
+            (self.ages).recall(machine, (&self.b, admin, &self.client_id, &self.waker), &self.keys, now);
             self.outputs.refresh(admin, &mut self.cluster_id, now.elapsed);
-            self.send(&mut channel, layout, is_due, now.elapsed)?;
+            self.send(&mut channel, (layout, machine), is_due, now.elapsed)?;
             Ok(channel)
         });
         self.channel = exchanged.inspect_err(|error| self.back_off(error, now.elapsed)).ok();
@@ -162,8 +168,15 @@ impl ProgressExchange {
         Channel::open(&self.b, admin, (&self.client_id, &self.waker), now)
     }
 
-    fn receive(&mut self, channel: &mut Channel, max_pause: Duration, now: Now) -> Result<()> {
+    fn receive(
+        &mut self,
+        channel: &mut Channel,
+        machine: &mut HorizonMachine,
+        max_pause: Duration,
+        now: Now,
+    ) -> Result<()> {
         for mut report in channel.receive(now.elapsed)? {
+            self.ages.take(&mut report, machine, &self.keys, now);
             report.topics.retain(|key, _| self.keys.values().any(|own| own == key));
             if report.topics.is_empty() {
                 report.seen_ms = -1;
@@ -177,13 +190,20 @@ impl ProgressExchange {
             self.has_unchecked_reports = true;
             if self.peers.add(report, now.elapsed) {
                 self.sent = None;
+                self.ages.on_new_peer();
             }
             self.receive_at = now.elapsed + max_pause.min(PAUSE_PER_PEER * self.peers.others());
         }
         Ok(())
     }
 
-    fn send(&mut self, channel: &mut Channel, layout: &Layout, is_due: bool, now: Duration) -> Result<()> {
+    fn send(
+        &mut self,
+        channel: &mut Channel,
+        (layout, machine): (&Layout, &HorizonMachine),
+        is_due: bool,
+        now: Duration,
+    ) -> Result<()> {
         let Some(sent_at) = channel.ready_since() else {
             return Ok(());
         };
@@ -201,7 +221,14 @@ impl ProgressExchange {
         if !(self.sent.as_ref().is_some_and(is_known) && self.peers.know_time(report.seen_ms))
             || now >= sent_at + HEARTBEAT_INTERVAL
         {
-            channel.send(self.sent.insert(report).clone(), now)?;
+            let ages = self.ages.describe(machine, &self.keys, now);
+            channel.send(
+                Report {
+                    ages,
+                    ..self.sent.insert(report).clone()
+                },
+                now,
+            )?;
         }
         Ok(())
     }
@@ -256,8 +283,11 @@ impl ProgressExchange {
     }
 
     /// Gives up the instance's partitions at once, in case their next reader needs markers.
-    pub(super) fn close(&mut self, now: Duration) {
-        if let Some(Err(error)) = (self.channel.as_mut()).map(|channel| channel.send(Report::EMPTY, now)) {
+    pub(super) fn close(&mut self, machine: &HorizonMachine, now: Duration) {
+        let ages = Ages::default().describe(machine, &self.keys, now);
+        if let Some(Err(error)) =
+            (self.channel.as_mut()).map(|channel| channel.send(Report { ages, ..Report::EMPTY }, now))
+        {
             tracing::debug!(%error, "could not send the last report");
         }
     }

@@ -2,6 +2,7 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
+use millstream_core::internal::progress::Age;
 use serde::{Deserialize, Serialize};
 
 use super::{super::REQUEST_TIMEOUT, finish::Finished};
@@ -30,6 +31,9 @@ pub(super) struct Report {
     pub(super) started_ms: i64,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) finished: Option<Finished>,
+    /// Now and then, the key of an input topic and the ages of the times that a long delay still holds.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) ages: Option<(u64, Vec<Age>)>,
 }
 
 impl Report {
@@ -40,6 +44,7 @@ impl Report {
         outputs: BTreeMap::new(),
         started_ms: 0,
         finished: None,
+        ages: None,
     };
 }
 
@@ -230,6 +235,7 @@ mod tests {
             outputs: [(4, OutputReport::new(&[None, Some(7), Some(6)], 2, false).unwrap())].into(),
             started_ms: 5,
             finished: None,
+            ages: None,
         };
         let text = concat!(
             r#"{"sender":8,"seen_ms":9,"topics":{"3":{"reads":[[0,2],[7,7]],"position":[4,2],"#,

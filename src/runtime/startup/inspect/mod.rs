@@ -1,5 +1,6 @@
 //! Reads the [`Facts`] that a plan depends on. Nothing here writes to the cluster.
 
+mod backlog;
 mod coverage;
 mod encodings;
 mod input_partitioning;
@@ -152,6 +153,10 @@ impl<'a> Inspector<'a> {
             Unknown::WholeSince => {
                 let stored = facts.manifest.as_ref().and_then(StoredManifest::get);
                 facts.whole_since = Some(coverage::measure(session, &topology, self.warm_start, stored).await?);
+            }
+            Unknown::Backlog => {
+                let stored = facts.manifest.as_ref().and_then(StoredManifest::get);
+                facts.backlog = Some(backlog::check(session, &topology, stored).await?);
             }
             Unknown::Histories => facts.histories = Some(self.warm_start.inspect(session).await?),
         }

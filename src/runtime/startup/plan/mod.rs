@@ -150,6 +150,7 @@ pub(super) fn plan(cx: Context<'_>) -> Known<Plan> {
     let repair = topics::check(cx, review.as_ref(), &mut plan)?;
     if let Some(review) = review {
         review.judge(&mut plan)?;
+        plan.rejections.extend_from_slice(cx.facts.backlog(cx.topology)?);
         group::prepare(&review, group_changes, &mut plan)?;
         let corrections = returning::correct_offsets(&review, &mut plan)?;
         record::record_manifest(&review, &mut plan)?;

@@ -74,8 +74,8 @@ pub(super) fn describe(
             .map(|source| source.name.clone())
             .into_set(),
         max_delay_ms: topology
-            .event_time()
-            .producer_delay()
+            .plan()
+            .longest_delay()
             .min(Duration::from_secs(86_400))
             .as_millis() as u64,
         corrects: !declared.corrections.is_empty(),

@@ -69,6 +69,8 @@ impl OffsetMetadata {
             names::MOVE_LIMIT => self.move_limit = Some(value),
             names::MAX_FETCHED_MS => self.max_fetched_ms = Some(value),
             names::LAST_STAMP_MS => self.last_stamp_ms = Some(value),
+            names::AHEAD => self.ahead = Some(value),
+            names::QUIET => self.quiet = Some(value),
             names::HELD_COUNT => {
                 self.work.held = Some(HeldCount {
                     records: value.cast_unsigned() >> 16,
@@ -162,6 +164,8 @@ impl OffsetMetadata {
             (names::HISTORY_PHASE, self.history_phase.map(|phase| phase as i64)),
             (names::MAX_FETCHED_MS, self.max_fetched_ms),
             (names::LAST_STAMP_MS, self.last_stamp_ms),
+            (names::AHEAD, self.ahead),
+            (names::QUIET, self.quiet),
             (names::HELD_COUNT, work.held.map(held)),
             (names::PENDING, work.pending.map(pending)),
             (names::NEXT_DUE, work.next_due),

@@ -43,6 +43,10 @@ pub(crate) struct OffsetMetadata {
     pub(crate) max_fetched_ms: Option<i64>,
     /// With ordering, the time in the stamp of the last processed record of a source partition.
     pub(crate) last_stamp_ms: Option<i64>,
+    /// For a source with a time of its own, how many records in a row were ahead of their Kafka timestamps, unless none.
+    pub(crate) ahead: Option<i64>,
+    /// For a source partition that is awaited for long, the milliseconds of that wait that have passed. -1 for a backfill.
+    pub(crate) quiet: Option<i64>,
     pub(crate) checkpoint: Option<Checkpoint>,
     /// Stored with every input of the task. If an offset lacks this field, every release assumes that work remains.
     pub(crate) work: UnfinishedWork,

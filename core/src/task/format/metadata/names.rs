@@ -30,6 +30,8 @@ pub(super) const NEXT_DUE: &str = "#due";
 /// Followed by the first offset of a range, in decimal digits.
 pub(super) const FAILED_PREFIX: &str = "#v-f";
 pub(super) const REWOUND: &str = "#went-back";
+pub(super) const AHEAD: &str = "#ahead";
+pub(super) const QUIET: &str = "#quiet";
 pub(super) const STREAM_TIME: &str = "#time";
 
 /// Entries that only earlier releases write.

@@ -2,6 +2,8 @@
 
 use std::{fmt, sync::Arc, time::Duration};
 
+use crate::dsl::internal::date;
+
 /// Why an earlier record may still arrive.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Awaited {
@@ -10,8 +12,10 @@ pub enum Awaited {
     End,
     /// An upstream task has not passed the time.
     Task,
-    /// The partition has no record, and `max_delay` has not passed.
-    IdlePartition,
+    /// The partition has no record, and `max_delay` has not passed. The source may have its own.
+    IdlePartition(Option<Duration>),
+    /// Rows of the snapshot up to this time may still arrive.
+    Snapshot(i64),
     /// The bound of its `sort_within` has not passed.
     Bound(Duration),
     /// Its timestamps advance, but are far behind.
@@ -44,30 +48,42 @@ pub struct BlockedTask {
     /// The part of the wait that the topology's settings explain.
     #[doc(hidden)]
     pub expected: Duration,
+    /// The topic with the user's source line, unless it is a repartition topic.
+    #[doc(hidden)]
+    pub source: Option<String>,
+    /// The time of the first record that waits.
+    #[doc(hidden)]
+    pub record_ms: Option<i64>,
+    /// When the partition counts as idle, unless it gets a record.
+    #[doc(hidden)]
+    pub idle_in: Option<Duration>,
 }
 
 impl fmt::Display for BlockedTask {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self {
-            task, topic, records, ..
-        } = self;
+        let (task, records, seconds) = (&self.task, self.records, self.lasting.as_secs());
+        let from = self
+            .record_ms
+            .map(|ms| format!(" from {} on,", date(ms)))
+            .unwrap_or_default();
         write!(
             f,
-            "task {task} holds {records} records and has waited {} s for ",
-            self.lasting.as_secs()
+            "task {task} holds {records} records{from} and has waited {seconds} s for "
         )?;
-        match (&self.writer, &self.application, self.awaited) {
-            (_, Some(application), _) => write!(f, "the application {application}, which writes to {topic}"),
-            (Some(writer), ..) => write!(f, "task {writer}, which writes to {topic}"),
-            (.., Awaited::End | Awaited::Task) => write!(f, "the end of {topic}"),
+        let topic = self.source.as_deref().unwrap_or(&self.topic);
+        match (self.awaited, self.writer.as_ref().or(self.application.as_ref())) {
+            (Awaited::Application, Some(application)) => {
+                write!(f, "the application {application}, which writes to {topic}")
+            }
+            (Awaited::Task, Some(writer)) => write!(f, "task {writer}, which writes to {topic}"),
+            (Awaited::End, _) => write!(f, "the end of {topic}"),
             _ => write!(f, "{topic}"),
         }?;
-        let awaited = match (&self.writer, &self.application) {
-            (_, Some(_)) => Awaited::Application,
-            (Some(_), _) => Awaited::Task,
-            _ => self.awaited,
-        };
-        write!(f, ": {awaited}")
+        write!(f, ": {}", self.awaited)?;
+        match self.idle_in.map(|left| left.as_secs()) {
+            Some(seconds @ 1..) => write!(f, "; without a further record, it is idle in {seconds} s"),
+            _ => Ok(()),
+        }
     }
 }
 
@@ -77,7 +93,9 @@ impl fmt::Display for Awaited {
         f.write_str(match self {
             Self::End => "check that it is readable and has no open transaction",
             Self::Task => "check that it is assigned, restored and not paused; if its own input is quiet, it waits for that",
-            Self::IdlePartition => "an idle partition is awaited for EventTime::max_delay",
+            Self::IdlePartition(None) => "an idle partition is awaited for EventTime::max_delay",
+            Self::IdlePartition(Some(delay)) => return write!(f, "an idle partition is awaited for the max_delay of its source ({delay:?})"),
+            Self::Snapshot(until_ms) => return write!(f, "its snapshot comes first, and rows up to {} may still arrive", date(*until_ms)),
             Self::Bound(bound) => return write!(f, "a record waits for later ones, or until the bound of sort_within ({bound:?}) has passed"),
             Self::LaggingPartition => "its timestamps advance, but are far behind those of the others; let its producer catch up, or correct that clock",
             Self::WallClock => "the next record is ahead of this instance's clock; correct the clock of the instance or of the producer",

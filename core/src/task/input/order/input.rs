@@ -73,6 +73,10 @@ impl InputOrder {
             .is_some_and(|source| source.watermark().rules().has_written_by)
     }
 
+    pub(crate) fn largest_delay_ms(&self) -> Option<i64> {
+        self.source()?.largest_delay_ms()
+    }
+
     pub(crate) fn has_journal(&self) -> bool {
         self.source().is_some_and(OrderedSource::has_journal)
     }

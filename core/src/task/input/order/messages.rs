@@ -18,7 +18,7 @@ pub struct Horizon {
 #[derive(Default)]
 pub struct Horizons {
     pub common: Horizon,
-    /// One horizon for each topic that is sorted, that a source connector writes, or that is read without ordering.
+    /// One horizon for each topic that is sorted or has a longer `max_delay` than another, that a source connector writes, or that is read without ordering.
     pub by_topic: Vec<Horizon>,
     pub check: IdleCheck,
     /// The same for the tasks without ordering.
@@ -32,10 +32,11 @@ pub struct Horizons {
 pub struct IdleCheck {
     /// When the end offsets were requested.
     pub looked_up_at: Duration,
+    /// That of the sources without their own.
     pub max_delay: Duration,
     /// Whether a partition without `sort_within` can be active too.
     pub awaits_unsorted: bool,
-    /// Whether sorted partitions are awaited only for `max_delay`.
+    /// Whether no partition is awaited for longer than `max_delay`.
     pub has_input_ended: bool,
 }
 
@@ -45,6 +46,11 @@ pub(super) struct Rules {
     pub(super) origin: u64,
     /// The bound of `sort_within`, if a sorter precedes the watermark.
     pub(super) bound: Option<Duration>,
+    /// Its own, if it has one.
+    pub(super) max_delay: Option<Duration>,
+    pub(super) snapshot_ms: Option<i64>,
+    pub(super) has_own_time: bool,
+    pub(super) idle_delay: Option<Duration>,
     pub(super) has_written_by: bool,
     /// Whether the topology itself writes the topic, so that no `max_delay` is long enough.
     pub(super) is_own_output: bool,
@@ -52,29 +58,6 @@ pub(super) struct Rules {
     pub(super) is_exact: bool,
     /// Whether a result can depend on its records going before those of another source with the same timestamp.
     pub(super) precedes_ties: bool,
-}
-
-/// What would let the time of a source partition advance. From `until` on it counts as idle, unless a record arrives.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Wait {
-    Record {
-        until: Duration,
-    },
-    /// A record that is later than the held ones by the bound of `sort_within`.
-    Bound {
-        until: Duration,
-    },
-    /// Its producer, which has been far behind since this wall-clock time.
-    CatchUp {
-        since_ms: i64,
-        until: Duration,
-    },
-    /// The records that it held before a restart.
-    HeldRecords,
-    Horizon,
-    /// A report of the application that `written_by` names.
-    Application,
-    Promotion,
 }
 
 /// What a marker says.

@@ -20,7 +20,7 @@ use crate::{
     cluster::TopicPartition,
     dsl::{
         engine::{OffsetReset, ProcessError, RawRecord},
-        internal::{Collector, SourceIndex, Stamp, TaskGraph},
+        internal::{Collector, Pace, SourceIndex, Stamp, TaskGraph},
     },
     error::{Error, Result},
     task::{
@@ -35,6 +35,7 @@ pub struct SourceStamps {
     watermark: Watermark,
     offset: i64,
     bound_ms: i64,
+    pace: Option<Pace>,
 }
 
 impl SourceStamps {
@@ -52,18 +53,26 @@ impl SourceStamps {
             ),
             offset: -1,
             bound_ms: 0,
+            pace: None,
         }
     }
 
-    /// Applies `Consumed::sort_within`.
+    /// Applies `Consumed::sort_within`, and the rule for fast records if the source holds them.
     #[must_use]
-    pub fn sorted_within(self, bound_ms: i64) -> Self {
-        Self { bound_ms, ..self }
+    pub fn sorted_within(self, bound_ms: i64, holds_fast_records: bool) -> Self {
+        let pace = holds_fast_records.then(|| Pace::new(bound_ms > 0));
+        Self { bound_ms, pace, ..self }
     }
 
     /// Returns the stamp that a task gives to the next record of the partition.
     #[inline]
-    pub fn in_arrival_order(&mut self, timestamp: i64) -> Stamp {
+    pub fn in_arrival_order(&mut self, timestamp: i64, record: &RawRecord<'_>) -> Stamp {
+        let pace = self.pace.as_mut().filter(|_| timestamp >= 0 && record.value.is_some());
+        if pace.is_some_and(|pace| pace.observe(self.offset, timestamp, record.timestamp))
+            && timestamp > self.watermark.time()
+        {
+            return self.in_time_order(timestamp);
+        }
         let newest_ms = self.watermark.pass(timestamp);
         let time = if (0..newest_ms).contains(&timestamp) {
             timestamp

@@ -36,7 +36,7 @@ fn page_advises_a_bound_for_sorting() {
     browser.wait_for("#findings .warn", "1 record out of order");
     let code = browser.text("#findings code");
     assert!(
-        code.contains("steps|") && code.contains("|.sort_within(millis(3500))|"),
+        code.contains("steps|") && code.contains("|.sort_within(millis(5300))|"),
         "{code}"
     );
     check_layout(&mut browser, "disorder");

@@ -26,7 +26,8 @@
  * @property {boolean} [upstream] Whether the stall is a wait for another task. Earlier versions lack it.
  * @property {{for: string, text: string}[]} [waits] Why results are not in the output yet. Earlier versions lack it.
  * @property {{records: number, seconds: number, text: string}[]} [disorder] For each source, the records that were out of
- *   order, and how long ago the last one was. Earlier versions lack it.
+ *   order in the last minute, and how long ago the last one was. Earlier versions lack it.
+ * @property {{records: number, text: string}[]} [jitter] The same for the sources whose disorder is no fault.
  * @property {{thread: number, seconds: number}[]} blocked Threads whose metrics are stale.
  * @property {{topic: string, partition: number, seconds: number, error: string}[]} unreadable
  * @property {number} at_ms

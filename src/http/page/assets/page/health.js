@@ -90,7 +90,7 @@ function* ofTasks(app) {
   if (unknown) {
     const allRespond = app.reporting.length === app.instances.length;
     const hint = allRespond ? " (unassigned, or on an instance without application_server)" : "";
-    const isMoving = app.instances.some((instance) => condition(instance).severity === "busy");
+    const isMoving = app.instances.some((instance) => /stopping|rebalancing/.test(condition(instance).title));
     yield finding(
       isMoving ? "busy" : "warn",
       `No instance reports ${plural(unknown.length, "task")}`,
@@ -99,7 +99,7 @@ function* ofTasks(app) {
   }
   if (behind) {
     const delay = duration(backlog(behind, true).delay.value);
-    yield finding("warn", `${plural(behind.length, "task")} up to ${delay} behind`, names(behind));
+    yield finding("warn", `${plural(behind.length, "task")} up to about ${delay} behind`, names(behind));
   }
 }
 
@@ -118,12 +118,15 @@ function* ofWaits(app) {
   }
 }
 
-/** @type {(app: Application) => Generator<Finding>} It changes the verdict for a minute, but the advice remains. */
+/** @type {(app: Application) => Generator<Finding>} Of the last minute. Jitter is not a fault. */
 function* ofDisorder(app) {
   for (const { address, status } of app.reporting) {
     const place = app.instances.length > 1 ? ` on ${address}` : "";
     for (const { records, seconds, text } of status.disorder ?? []) {
-      yield finding(seconds < 60 ? "warn" : "run", `${plural(records, "record")} out of order${place}`, text);
+      if (seconds < 60) yield finding("warn", `${plural(records, "record")} out of order${place}`, text);
+    }
+    for (const { records, text } of status.jitter ?? []) {
+      yield finding("run", `${plural(records, "record")} out of order${place}`, text);
     }
   }
 }

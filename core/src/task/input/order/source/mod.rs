@@ -13,11 +13,12 @@ pub(super) use promotion::seal_promise;
 pub use stages::watermark::MAX_AHEAD_MS;
 use stages::{
     counted::Counted,
+    delays::Delays,
     feed::{Batch, Feed},
     journal::JournalWriter,
     scan::Scan,
     sorter::{Bound, Sorter},
-    warnings::Warnings,
+    warnings::{Passed, Warnings},
 };
 pub(in crate::task::input) use stages::{
     feed::{Part, Tap},
@@ -26,7 +27,7 @@ pub(in crate::task::input) use stages::{
 
 use super::{
     blocked::Awaited,
-    messages::{Horizon, IdleCheck, Rules, Wait},
+    messages::{Horizon, IdleCheck, Rules},
     queue::ChunkStore,
 };
 use crate::{
@@ -36,7 +37,7 @@ use crate::{
         internal::{Consumer, Fetched, RecordBatch},
     },
     dsl::{
-        internal::{Stamp, TaskGraph},
+        internal::{OutOfOrder, Pace, Stamp, TaskGraph},
         topology::Topology,
     },
     error::Result,
@@ -49,11 +50,40 @@ pub(in crate::task::input) struct OrderedSource {
     sorter: Sorter,
     watermark: Watermark,
     warnings: Warnings,
+    delays: Delays,
+    /// Only a source with a time of its own has one.
+    pace: Option<Pace>,
+    is_head_fast: bool,
     /// Only a version of a service has these.
     journal: Option<Box<JournalWriter>>,
     counted: Counted,
     /// Whether the record that `next` has found is held, rather than in the buffer.
     is_next_held: bool,
+}
+
+/// Returns what the topology says about the input of `buffer`. A history has none of the options of its source.
+fn rules((buffer, graph): (&Buffer, &TaskGraph), topology: &Topology, bound: Bound) -> Rules {
+    let (plan, settings, topic) = (topology.plan().order_plan(), topology.event_time(), buffer.topic(graph));
+    let rank = plan.sources.iter().position(|own| Some(own) == topic).unwrap_or(0);
+    let timing = plan.timings.get(&buffer.partition.topic);
+    let mut sinks = topology.subtopologies().iter().flat_map(|part| &part.sinks);
+    Rules {
+        origin: Stamp::origin(rank, buffer.partition.partition),
+        bound: match bound {
+            Bound::Within(ms) => Some(Duration::from_millis(ms.unsigned_abs())),
+            Bound::Unsorted | Bound::Reported => None,
+        },
+        max_delay: timing.and_then(|timing| timing.max_delay),
+        snapshot_ms: timing.and_then(|timing| timing.snapshot_ms),
+        has_own_time: timing.is_some_and(|timing| timing.has_own_time),
+        idle_delay: settings.idle_delay(),
+        has_written_by: bound == Bound::Reported,
+        is_own_output: sinks.any(|sink| Some(sink) == topic),
+        is_exact: settings.is_exact(),
+        precedes_ties: settings.is_exact()
+            && graph.depends_on_order(buffer.source)
+            && (plan.sources.iter().skip(rank + 1)).any(|later| plan.lane_of(later).is_some()),
+    }
 }
 
 impl OrderedSource {
@@ -69,7 +99,6 @@ impl OrderedSource {
             buffer.topic(graph),
             &buffer.partition.topic,
         );
-        let rank = plan.sources.iter().position(|own| Some(own) == topic).unwrap_or(0);
         // If ordering was only just enabled, the offset metadata has no stamp. Start from the partition time instead,
         // because the lane's clock must reach that time.
         let unstamped = Some(buffer.partition_time).filter(|time| time.saturating_sub(wall_ms) <= MAX_AHEAD_MS);
@@ -87,21 +116,17 @@ impl OrderedSource {
             Sorter::open(buffer, metadata, (bound, time), store),
             topology.event_time().is_exact(),
         );
-        let mut sinks = topology.subtopologies().iter().flat_map(|part| &part.sinks);
-        let rules = Rules {
-            origin: Stamp::origin(rank, buffer.partition.partition),
-            bound: match sorter.bound() {
-                Bound::Within(ms) => Some(Duration::from_millis(ms.unsigned_abs())),
-                Bound::Unsorted | Bound::Reported => None,
-            },
-            has_written_by: bound == Bound::Reported,
-            is_own_output: sinks.any(|sink| Some(sink) == topic),
-            is_exact,
-            precedes_ties: is_exact
-                && graph.depends_on_order(buffer.source)
-                && (plan.sources.iter().skip(rank + 1)).any(|later| plan.lane_of(later).is_some()),
-        };
+        let timing = plan.timings.get(name);
+        let rules = rules((buffer, graph), topology, bound);
         let mut watermark = Watermark::new(rules, time, wall_ms);
+        if let Some(quiet) = metadata.quiet {
+            watermark.resume_wait(quiet, metadata.max_fetched_ms.unwrap_or(-1));
+        }
+        let has_begun = time >= 0 || metadata.checkpoint.is_some();
+        let pace = match metadata.ahead.or(has_begun.then_some(0)) {
+            Some(run) => Pace::resumed(run),
+            None => Pace::new(rules.bound.is_some_and(|bound| !bound.is_zero())),
+        };
         // Other tasks have acted on this promise, so a record is late after a restart too.
         let promised_ms = metadata.version.complete_ms;
         // `finish` passes future timestamps. With `close_when_idle`, a future promise can come from a wrong wall clock instead.
@@ -114,7 +139,10 @@ impl OrderedSource {
             scan: Scan::default(),
             sorter,
             watermark,
-            warnings: Warnings::default(),
+            warnings: Warnings::new(timing.map_or_else(|| name.to_string(), |timing| timing.name.clone())),
+            delays: Delays::default(),
+            pace: timing.is_some_and(|timing| timing.holds_fast_records).then_some(pace),
+            is_head_fast: false,
             journal: None,
             counted: Counted::default(),
             is_next_held: false,
@@ -140,27 +168,24 @@ impl OrderedSource {
         }
     }
 
-    /// Returns why the partition holds back a record with this time.
-    pub(super) fn awaited(&self, buffer: &Buffer, record_ms: Option<i64>) -> Awaited {
-        let rules = self.watermark.rules();
+    /// Returns why the partition holds back a record with this time, and from when it is idle.
+    pub(super) fn awaited(&self, buffer: &Buffer, record_ms: Option<i64>) -> (Awaited, Option<Duration>) {
+        let is_ahead = self.watermark.rules().is_exact && record_ms.is_some_and(|ms| !self.watermark.is_trusted(ms));
+        let is_unread = !buffer.lag_is_zero() || self.watermark.has_pending_horizon();
         match self.watermark.waits_for() {
-            Wait::Promotion => Awaited::Promotion,
-            Wait::Application => Awaited::Application,
-            Wait::CatchUp { .. } => Awaited::LaggingPartition,
-            Wait::HeldRecords => Awaited::End,
-            _ if !buffer.lag_is_zero() || self.watermark.has_pending_horizon() => Awaited::End,
-            Wait::Horizon if rules.is_exact && record_ms.is_some_and(|ms| !self.watermark.is_trusted(ms)) => {
-                Awaited::WallClock
-            }
-            Wait::Record { .. } | Wait::Bound { .. } | Wait::Horizon => {
-                (rules.bound.filter(|bound| !bound.is_zero())).map_or(Awaited::IdlePartition, Awaited::Bound)
-            }
+            (Awaited::IdlePartition(_) | Awaited::Bound(_), _) if is_unread => (Awaited::End, None),
+            (Awaited::IdlePartition(_) | Awaited::Bound(_), None) if is_ahead => (Awaited::WallClock, None),
+            (Awaited::IdlePartition(_), _) if is_ahead && self.sorter.held() > 0 => (Awaited::WallClock, None),
+            wait => wait,
         }
     }
 
     /// See [`Watermark::check_idleness`].
-    pub(super) fn check_idleness(&mut self, check: &IdleCheck, now: Duration) -> bool {
-        (self.watermark).check_idleness(check, self.sorter.restored_position().is_some(), now)
+    pub(super) fn check_idleness(&mut self, buffer: &mut Buffer, check: &IdleCheck, now: Duration) -> bool {
+        let before = self.watermark.committed_wait();
+        let needs_lookup = (self.watermark).check_idleness(check, self.sorter.restored_position().is_some(), now);
+        buffer.recommit |= self.watermark.committed_wait() != before;
+        needs_lookup
     }
 
     /// Applies a horizon, and logs the warnings that are due.
@@ -171,22 +196,32 @@ impl OrderedSource {
         if let Some((end, position)) = horizon.ends.get(&buffer.partition).zip(position) {
             watermark.apply_horizon((horizon.time, *end), position, self.sorter.sorted_ms());
         }
-        let max_delay_s = watermark.sufficient_delay_s(self.warnings.lateness());
-        (self.warnings).log(
-            buffer,
-            max_delay_s,
-            watermark.rules().is_own_output,
-            watermark.long_behind_at_ms(),
-        );
+        let (rules, lateness @ (_, age_ms, _)) = (watermark.rules(), self.warnings.lateness());
+        let passed = match rules.idle_delay {
+            _ if rules.has_written_by => Passed::ByReport,
+            _ if rules.is_own_output => Passed::InCycle,
+            Some(delay) if age_ms > millis(delay) => Passed::ByWallClock(age_ms / 1_000 + 2),
+            _ => Passed::WhileIdle(watermark.sufficient_delay_s(lateness)),
+        };
+        self.warnings.log(buffer, passed, watermark.long_behind_at_ms());
     }
 
-    pub(super) fn take_late_records(&mut self) -> u64 {
+    pub(super) fn take_late_records(&mut self) -> OutOfOrder {
         self.warnings.take_unreported()
+    }
+
+    pub(super) fn largest_delay_ms(&self) -> Option<i64> {
+        self.delays.largest_ms()
     }
 
     pub(super) fn add_to_metadata(&self, position: Option<i64>, metadata: &mut OffsetMetadata) {
         metadata.last_stamp_ms = Some(self.watermark.time());
         metadata.checkpoint = self.sorter.checkpoint(position);
+        metadata.quiet = self.watermark.committed_wait();
+        let has_begun = self.watermark.time() >= 0 || metadata.checkpoint.is_some();
+        let next = self.sorter.restored_position().or(position).filter(|_| has_begun);
+        let run = self.pace.zip(next).map(|(pace, next)| pace.run_below(next));
+        metadata.ahead = run.filter(|run| *run > 0).map(i64::from);
         metadata.failed_offsets.clone_from(self.counted.failed());
         if let Some(promised_ms) = self.watermark.committed_promise(self.sorter.sorted_ms()) {
             metadata.version.complete_ms = promised_ms;
@@ -259,7 +294,14 @@ impl OrderedSource {
             buffer.position.get_or_insert(records.get(0).offset);
             // An extractor error is reported later, when the record is processed.
             let timestamp = (graph.extract_timestamp(buffer.source, &last, buffer.partition_time)).unwrap_or(-1);
-            let is_discarded = self.scan.on_fetched(self.watermark.observe_timestamp_ahead(timestamp));
+            // The time of a fast record says nothing about its partition. It counts once the record is held.
+            let is_fast = self.pace.is_some_and(|pace| pace.suspects(timestamp, last.timestamp));
+            let time = if is_fast {
+                self.watermark.max_fetched_ms()
+            } else {
+                self.watermark.observe_timestamp_ahead(timestamp)
+            };
+            let is_discarded = self.scan.on_fetched(time);
             // Only the head of a follower is known not to come from a history.
             if !self.feed.follows() {
                 self.observe_event_time(last.offset, timestamp);
@@ -267,6 +309,9 @@ impl OrderedSource {
             if is_discarded {
                 buffer.end = None;
                 return;
+            }
+            if buffer.lag_is_zero() && !self.feed.follows() {
+                (self.delays).on_arrival(records.get(0).offset..=last.offset, graph.context().wall_clock_ms());
             }
         }
         buffer.add(records);
@@ -294,6 +339,7 @@ impl OrderedSource {
         buffer.clear();
         self.scan.end();
         self.feed.clear();
+        self.delays.clear();
     }
 
     /// Handles a log that no longer has the records that were read.

@@ -2,12 +2,12 @@
 //!
 //! In a sorted source, a record that is after the sorted time is *held*, until that time or the horizon has passed it. Any
 //! other record is processed straight from the buffer. A record is taken only while no held one is ready, so the order depends
-//! on the log alone. A journal gets a record when it leaves the buffer: a held one before it is processed, another one after.
+//! on the log alone. A *fast* record, which is ahead of its neighbours, is held without advancing that time. A journal gets a record when it leaves the buffer: a held one before it is processed, another one after.
 
 use super::{OrderedSource, Part, stages::watermark::Timing};
 use crate::{
     dsl::internal::{
-        Stamp, TaskGraph,
+        JITTER_MS, Stamp, TaskGraph,
         following::{Admission, Admitted},
         mutants::is_injected,
     },
@@ -32,14 +32,16 @@ impl OrderedSource {
     /// Finds the next record.
     #[inline]
     pub(in crate::task::input::order) fn next(&mut self, buffer: &mut Buffer, graph: &TaskGraph) -> Result<Next> {
+        let timestamp = match self.sorter.sorted_ms() {
+            Some(_) => None,
+            None => self.head_timestamp(buffer, graph, buffer.partition_time)?,
+        };
+        // A fast head has started the sorter.
         let is_sorted = self.sorter.sorted_ms().is_some();
         let next = if is_sorted {
             self.next_sorted(buffer, graph)?
         } else {
-            match self
-                .head_timestamp(buffer, graph, buffer.partition_time)?
-                .zip(buffer.position)
-            {
+            match timestamp.zip(buffer.position) {
                 // Use the input's position in place of the record's offset. It gives the same order without a lookup.
                 Some((timestamp, position)) => Next::Record(self.watermark.stamp(timestamp, position)),
                 None => Next::Bound(self.watermark.bound(buffer.position)),
@@ -83,7 +85,12 @@ impl OrderedSource {
         slack_ms: i64,
     ) -> Result<bool> {
         if let Some(sorted_ms) = self.sorter.sorted_ms() {
-            return self.process_sorted(buffer, graph, (stamp, slack_ms), sorted_ms);
+            let is_processed = self.process_sorted(buffer, graph, (stamp, slack_ms), sorted_ms)?;
+            // A head that is known to be fast would not start the sorter again.
+            if buffer.head == Head::Unknown {
+                self.sorter.settle();
+            }
+            return Ok(is_processed);
         }
         self.pass_time(buffer, graph, stamp, slack_ms);
         self.process_buffered(buffer, graph)
@@ -91,13 +98,35 @@ impl OrderedSource {
 
     #[inline]
     fn head_timestamp(&mut self, buffer: &mut Buffer, graph: &TaskGraph, partition_time: i64) -> Result<Option<i64>> {
-        if let Some((offset, timestamp)) = buffer.extract(graph, partition_time)?
-            && self.journal.is_some()
-        {
-            self.observe_event_time(offset, timestamp);
-            self.check_room(buffer, timestamp)?;
+        if let Some((offset, timestamp)) = buffer.extract(graph, partition_time)? {
+            self.delays.observe(offset, timestamp);
+            if self.journal.is_some() {
+                self.observe_event_time(offset, timestamp);
+                self.check_room(buffer, timestamp)?;
+            }
+            if self.pace.is_some() {
+                self.check_pace(buffer, timestamp);
+            }
         }
         Ok(buffer.head_timestamp())
+    }
+
+    /// Finds out whether the head is fast. A tombstone never is: its time can come from a fast row, which it must follow.
+    #[inline]
+    fn check_pace(&mut self, buffer: &Buffer, timestamp: i64) {
+        let is_row = timestamp >= 0 && buffer.head != Head::TooLarge && !self.feed.is_at_history();
+        let head = buffer.head().filter(|head| is_row && head.value.is_some());
+        self.is_head_fast = false;
+        let Some((pace, head)) = self.pace.as_mut().zip(head) else {
+            return;
+        };
+        self.is_head_fast = match self.sorter.restored_position().is_some_and(|end| head.offset < end) {
+            true => pace.suspects(timestamp, head.timestamp),
+            false => pace.observe(head.offset, timestamp, head.timestamp),
+        };
+        if self.is_head_fast && timestamp > self.watermark.passed_ms() {
+            self.sorter.begin(self.watermark.time(), head.offset);
+        }
     }
 
     /// Tells the journal the event time of a fetched record, unless it is too far ahead to advance a clock.
@@ -139,9 +168,9 @@ impl OrderedSource {
         };
         match self.watermark.processed(stamp, timestamp, slack_ms) {
             Timing::InOrder => {}
-            Timing::Implausible => self.warnings.on_implausible(offset),
+            Timing::Implausible => self.warnings.on_implausible((offset, timestamp)),
             Timing::Late(lateness) => {
-                self.warnings.on_late(offset, lateness);
+                self.warnings.on_late((offset, timestamp), lateness);
                 graph.note_late(buffer.source, timestamp);
                 return true;
             }
@@ -260,7 +289,7 @@ impl OrderedSource {
     fn head_times(&mut self, buffer: &mut Buffer, graph: &TaskGraph) -> Result<Option<(i64, Option<i64>)>> {
         // An extractor sees the partition time in offset order, which is the same after a restart.
         let newest_ms = self.sorter.newest_ms();
-        let timestamp = self.head_timestamp(buffer, graph, newest_ms)?;
+        let timestamp = self.head_timestamp(buffer, graph, self.sorter.highest_ms())?;
         let is_valid = |time: &i64| *time >= 0 && self.watermark.is_plausible(*time, newest_ms);
         Ok(timestamp.map(|timestamp| (timestamp, Some(timestamp).filter(is_valid))))
     }
@@ -280,8 +309,8 @@ impl OrderedSource {
         while let Some(offset) = buffer.head().map(|record| record.offset).filter(|offset| *offset < end)
             && let Some((timestamp, time)) = self.head_times(buffer, graph)?
         {
-            let time = self.sorter.reread(time, offset);
-            self.watermark.observe_held(self.sorter.newest_ms());
+            let time = self.sorter.reread(time, offset, self.is_head_fast);
+            (self.watermark).observe_reread(self.sorter.newest_ms(), self.sorter.highest_ms());
             if let Some(time) = time.filter(|_| buffer.head != Head::TooLarge) {
                 self.hold_head(buffer, time, timestamp)?;
             }
@@ -337,23 +366,38 @@ impl OrderedSource {
             }
             let time = time.unwrap_or(self.sorter.newest_ms());
             let released_ms = sorted_ms.max(self.sorter.released_ms()).max(self.watermark.passed_ms());
-            if time <= released_ms || self.feed.has_history_head() {
+            let is_snapshot = timestamp == 0 && self.watermark.rules().snapshot_ms.is_some();
+            if time <= released_ms || is_snapshot || self.feed.has_history_head() {
                 let late = self.watermark.stamp(time.max(sorted_ms), position);
                 self.is_next_held = held.is_some_and(|held| held < late);
                 return Ok(Next::Record(held.map_or(late, |held| held.min(late))));
             }
-            self.watermark.observe_held(time);
-            self.sorter.observe(time);
-            self.hold_head(buffer, time, timestamp)?;
-            let admission = if timestamp < 0 {
-                Admission::Rejected
-            } else {
-                Admission::Processed
-            };
-            self.pass_head(buffer, admission, timestamp)?;
-            // The checkpoint has changed, even if the offset has not.
-            buffer.recommit = true;
+            self.sort_head(buffer, time, timestamp)?;
         }
+    }
+
+    /// Moves the head to the sorter.
+    #[inline]
+    fn sort_head(&mut self, buffer: &mut Buffer, time: i64, timestamp: i64) -> Result<()> {
+        if self.is_head_fast {
+            self.watermark.observe_fast(time);
+            // The first record of a partition may turn out to be like its neighbours.
+            if let Some(head) = buffer.head().filter(|_| self.sorter.newest_ms() >= 0) {
+                self.warnings.on_fast((head.offset, timestamp));
+            }
+        } else {
+            self.watermark.observe_held(time);
+        }
+        self.sorter.observe(time, self.is_head_fast);
+        self.hold_head(buffer, time, timestamp)?;
+        // The checkpoint has changed, even if the offset has not.
+        buffer.recommit = true;
+        let admission = if timestamp < 0 {
+            Admission::Rejected
+        } else {
+            Admission::Processed
+        };
+        self.pass_head(buffer, admission, timestamp)
     }
 
     #[inline(never)]
@@ -380,15 +424,16 @@ impl OrderedSource {
         let is_late = self.pass_time(buffer, graph, stamp, slack_ms);
         let is_processed = self.process_buffered(buffer, graph)?;
         if is_processed && !is_history {
-            if is_behind && !is_late {
-                self.warnings.on_unsorted();
+            if is_behind && !is_late && !self.sorter.is_temporary() {
+                let is_close = self.sorter.newest_ms() - timestamp <= JITTER_MS;
+                (self.warnings).on_unsorted(is_close && !self.watermark.rules().has_own_time);
             }
             // A record that is exactly at the bound is never held.
             if timestamp >= sorted_ms.max(0) && !is_injected("RecordAtBoundIgnored") {
                 self.watermark.observe_timely();
             }
             self.sorter.on_released((stamp.time(), offset));
-            self.sorter.observe(timestamp.min(self.watermark.time()));
+            self.sorter.observe(timestamp.min(self.watermark.time()), false);
         }
         Ok(is_processed)
     }
@@ -410,7 +455,7 @@ impl OrderedSource {
         buffer.partition_time = buffer.partition_time.max(timestamp);
         self.watermark.released(time);
         if timestamp > time {
-            self.warnings.on_implausible(offset);
+            self.warnings.on_implausible((offset, timestamp));
         }
         delivered.finish(graph, buffer)
     }

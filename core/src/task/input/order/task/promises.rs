@@ -6,12 +6,12 @@
 
 use std::time::Duration;
 
-use super::{InputOrder, OrderedSource, Stamp, TaskOrder};
+use super::{InputOrder, Stamp, TaskOrder};
 use crate::{
     clock::{Now, before},
     cluster::{TaskId, internal::Consumer},
     dsl::{
-        internal::{SinkIndex, SourceIndex, TaskGraph, mutants::is_injected},
+        internal::{OutOfOrder, SinkIndex, SourceIndex, TaskGraph, mutants::is_injected},
         topology::EventTime,
     },
     error::Result,
@@ -170,12 +170,13 @@ impl TaskOrder {
     fn expected_wait(&self, awaited: Awaited) -> Duration {
         let bound = match awaited {
             Awaited::Bound(bound) => Some(bound),
-            Awaited::IdlePartition | Awaited::Task => {
+            Awaited::Snapshot(_) => return Duration::MAX,
+            Awaited::IdlePartition(_) | Awaited::Task => {
                 self.topology.plan().order_plan().sort_bounds.values().copied().max()
             }
             _ => return Duration::ZERO,
         };
-        let delay = (self.topology.event_time().producer_delay()).saturating_sub(EventTime::default().producer_delay());
+        let delay = (self.topology.plan().longest_delay()).saturating_sub(EventTime::default().producer_delay());
         bound.unwrap_or_default().max(delay).saturating_mul(2)
     }
 
@@ -190,23 +191,21 @@ impl TaskOrder {
             .min();
         let upstream = self.topology.subtopologies().iter().find(|s| s.sinks.contains(topic));
         let upstream = upstream.filter(|_| matches!(&input.order, InputOrder::Merge(merge) if merge.is_ready()));
-        let awaited = match input.order.source() {
+        let (awaited, idle_from) = match input.order.source() {
             Some(source) => source.awaited(&input.buffer, record_ms),
-            None => upstream.map_or(Awaited::End, |_| Awaited::Task),
+            None => (upstream.map_or(Awaited::End, |_| Awaited::Task), None),
         };
+        let timing = self.topology.plan().order_plan().timing(topic);
         Some(BlockedTask {
             awaited,
             expected: self.expected_wait(awaited),
             task: ops.name.clone(),
             topic: input.buffer.partition.topic.clone(),
             writer: upstream.map(|s| task_name(TaskId::new(s.id, bound.writer.partition.into())).into()),
-            application: (self
-                .topology
-                .plan()
-                .order_plan()
-                .written_by
-                .get(&input.buffer.partition.topic))
-            .cloned(),
+            application: timing.and_then(|timing| timing.written_by.clone()),
+            source: timing.map(|timing| timing.name.clone()),
+            record_ms,
+            idle_in: idle_from.map(|at| at.saturating_sub(now)),
             records: lane.inputs.iter().map(|n| inputs[*n].unprocessed_count()).sum(),
             lasting: now.saturating_sub(since),
         })
@@ -229,16 +228,23 @@ impl Inputs {
 
     /// Notes which source partitions are active. Returns whether only newer end offsets can show that one is idle.
     pub(crate) fn check_idleness(&mut self, check: &IdleCheck, now: Duration) -> bool {
-        let sources = self.all.iter_mut().filter_map(|input| input.order.source_mut());
-        sources.fold(false, |needs_lookup, source| {
-            source.check_idleness(check, now) | needs_lookup
-        })
+        self.all
+            .iter_mut()
+            .fold(false, |needs_lookup, Input { buffer, order, .. }| {
+                order
+                    .source_mut()
+                    .is_some_and(|source| source.check_idleness(buffer, check, now))
+                    | needs_lookup
+            })
     }
 
-    /// Returns the number of records since the last call that were later than `max_delay` or `sort_within` allow.
+    /// Returns the records since the last call that were later than `max_delay` or `sort_within` allow.
     #[inline]
-    pub(crate) fn take_late_records(&mut self) -> u64 {
-        let sources = self.all.iter_mut().filter_map(|input| input.order.source_mut());
-        sources.map(OrderedSource::take_late_records).sum()
+    pub(crate) fn take_late_records(&mut self) -> OutOfOrder {
+        let mut all = OutOfOrder::default();
+        for source in self.all.iter_mut().filter_map(|input| input.order.source_mut()) {
+            all.add(source.take_late_records());
+        }
+        all
     }
 }

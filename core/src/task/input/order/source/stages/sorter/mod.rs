@@ -1,4 +1,5 @@
 //! Holds the records of a source partition that has `Consumed::sort_within` or `written_by`, until they are in order.
+//! Any other partition is sorted with a bound of zero while it has a *fast* record, one that is ahead of its neighbours.
 //!
 //! The partition is *sorted up to* its highest timestamp minus the bound. The committed offset stays at the oldest held
 //! record. After a restart, a [`Checkpoint`] tells which later records to skip.
@@ -35,9 +36,12 @@ pub(in crate::task::input::order) enum Bound {
 
 pub(in crate::task::input::order) struct Sorter {
     bound: Bound,
+    /// Whether the partition is unsorted again once no record is held.
+    is_temporary: bool,
     held: Runs,
-    /// The highest valid timestamp that was taken or processed.
+    /// The highest valid timestamp that was taken or processed, without and with the fast records.
     newest_ms: i64,
+    highest_ms: i64,
     /// A record below the input's position has been processed unless it is after this one.
     last_released: Position,
     /// The committed offset and its checkpoint, until all records that it covers have been read again.
@@ -68,22 +72,37 @@ impl Sorter {
             restored = None;
         }
         let last_released = restored.map(|(_, checkpoint)| checkpoint.last_released);
+        let is_temporary = bound == Bound::Unsorted && restored.is_some();
         Self {
-            bound: if bound == Bound::Unsorted && restored.is_some() {
-                Bound::Within(0)
-            } else {
-                bound
-            },
+            bound: if is_temporary { Bound::Within(0) } else { bound },
+            is_temporary,
             held: Runs::new(store),
             newest_ms: time,
+            highest_ms: time,
             last_released: last_released.map_or((-1, -1), |(stamp, _, offset)| (stamp.time(), offset)),
             restored,
             is_detached: false,
         }
     }
 
-    pub(crate) fn bound(&self) -> Bound {
-        self.bound
+    /// Starts to sort an unsorted partition that has reached `time`, before the record at `offset`.
+    pub(crate) fn begin(&mut self, time: i64, offset: i64) {
+        if self.bound == Bound::Unsorted {
+            (self.bound, self.is_temporary) = (Bound::Within(0), true);
+            (self.newest_ms, self.highest_ms, self.last_released) = (time, time, (time, offset - 1));
+        }
+    }
+
+    /// Ends what [`begin`](Self::begin) has started, unless a record is held.
+    #[inline]
+    pub(crate) fn settle(&mut self) {
+        if self.is_temporary && self.restored.is_none() && self.held.len() == 0 {
+            (self.bound, self.is_temporary, self.is_detached) = (Bound::Unsorted, false, false);
+        }
+    }
+
+    pub(crate) fn is_temporary(&self) -> bool {
+        self.is_temporary
     }
 
     /// Returns the time up to which the partition is sorted, or `None` if it is not a sorted one.
@@ -101,6 +120,10 @@ impl Sorter {
 
     pub(crate) fn newest_ms(&self) -> i64 {
         self.newest_ms
+    }
+
+    pub(crate) fn highest_ms(&self) -> i64 {
+        self.highest_ms
     }
 
     /// Returns the time of the last record that was released.
@@ -168,13 +191,16 @@ impl Sorter {
     }
 
     #[inline]
-    pub(crate) fn observe(&mut self, time: i64) {
-        self.newest_ms = self.newest_ms.max(time);
+    pub(crate) fn observe(&mut self, time: i64, is_fast: bool) {
+        self.highest_ms = self.highest_ms.max(time);
+        if !is_fast {
+            self.newest_ms = self.newest_ms.max(time);
+        }
     }
 
     /// Notes a record that is read again. Returns its sort time, unless it was processed before the restart.
-    pub(crate) fn reread(&mut self, time: Option<i64>, offset: i64) -> Option<i64> {
-        self.observe(time.unwrap_or(0));
+    pub(crate) fn reread(&mut self, time: Option<i64>, offset: i64, is_fast: bool) -> Option<i64> {
+        self.observe(time.unwrap_or(0), is_fast);
         let is_waiting = time.is_none_or(|time| (time, offset) > self.last_released);
         is_waiting.then(|| time.unwrap_or(self.newest_ms.max(self.last_released.0)))
     }

@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use super::{RECOVERABLE_MS, WAITS_WITHOUT_ADVANCE};
+use super::{QUIET_STEPS, RECOVERABLE_MS, WAITS_WITHOUT_ADVANCE};
 use crate::clock::millis;
 
 #[derive(Default)]
@@ -17,11 +17,19 @@ pub(super) struct Activity {
     least_lag_ms: Option<i64>,
     /// Whether a sorted partition has had a record within its bound since the last check.
     has_timely_record: bool,
-    /// Whether it has had a record that was not far behind, or any before the task was opened.
+    /// Whether it has had a fast record since then, or its snapshot has continued. That counts like an advance.
+    has_progress: bool,
+    /// Whether it has had a record that was not far behind.
     was_live: bool,
     pause: Duration,
     wait: Duration,
+    /// The part of the current wait that had passed before the task was opened, and the highest time of that owner.
+    resumed: (Duration, i64),
+    checked_at: Duration,
 }
+
+/// The committed wait of a partition that has had only records from far behind.
+const BACKFILL: i64 = -1;
 
 impl Activity {
     pub(super) fn new(was_live: bool) -> Self {
@@ -31,13 +39,45 @@ impl Activity {
         }
     }
 
+    pub(super) fn resume(&mut self, quiet_ms: i64, fetched_ms: i64) {
+        self.was_live &= quiet_ms != BACKFILL;
+        self.resumed = (Duration::from_millis(quiet_ms.max(0).unsigned_abs()), fetched_ms);
+    }
+
+    /// Returns how much of a long wait has passed at least, for a partition that has now reached `newest_ms`.
+    pub(super) fn committed(&self, newest_ms: i64) -> Option<i64> {
+        if !self.was_live && self.newest_ms > 0 {
+            return Some(BACKFILL);
+        }
+        let (since, wait_ms) = (
+            self.active_at.map(|at| self.checked_at.saturating_sub(at)),
+            millis(self.wait),
+        );
+        let (quiet_ms, step_ms) = (
+            millis(since.unwrap_or_default() + self.resumed.0),
+            (wait_ms / QUIET_STEPS).max(1_000),
+        );
+        let is_current = !self.has_timely_record() && newest_ms <= self.newest_ms.max(self.resumed.1);
+        let is_long = wait_ms > 2 * step_ms || self.advanced_at.is_none();
+        let passed_ms = if quiet_ms >= wait_ms && wait_ms > 0 {
+            wait_ms
+        } else {
+            quiet_ms - quiet_ms % step_ms
+        };
+        (is_current && is_long && passed_ms > 0).then_some(passed_ms)
+    }
+
+    pub(super) fn on_progress(&mut self) {
+        self.has_progress = true;
+    }
+
     #[inline]
     pub(super) fn on_timely_record(&mut self) {
         self.has_timely_record = true;
     }
 
     pub(super) fn has_timely_record(&self) -> bool {
-        self.has_timely_record
+        self.has_timely_record || self.has_progress
     }
 
     /// Returns how long the partition's time had stalled when it was last taken for idle.
@@ -51,7 +91,7 @@ impl Activity {
     }
 
     pub(super) fn idle_from(&self) -> Option<Duration> {
-        self.active_at.map(|at| at.saturating_add(self.wait))
+        (self.active_at).map(|at| at.saturating_add(self.wait).saturating_sub(self.resumed.0))
     }
 
     /// Returns the new [`idle_from`](Self::idle_from). The partition has reached `newest_ms`, and promised `complete_ms`.
@@ -62,15 +102,18 @@ impl Activity {
         was_active: bool,
         now: Duration,
     ) -> Option<Duration> {
-        self.wait = wait;
+        (self.wait, self.checked_at) = (wait, now);
         let is_first = self.advanced_at.is_none();
         let quiet = now.saturating_sub(*self.advanced_at.get_or_insert(now));
         if !was_active {
             self.pause = self.least_lag_ms.map_or(quiet, |_| quiet.max(self.pause));
         }
         let has_advanced = std::mem::replace(&mut self.newest_ms, newest_ms) < newest_ms;
-        let is_timely =
-            std::mem::take(&mut self.has_timely_record) && quiet < wait.saturating_mul(WAITS_WITHOUT_ADVANCE);
+        let is_timely = std::mem::take(&mut self.has_progress)
+            | (std::mem::take(&mut self.has_timely_record) && quiet < wait.saturating_mul(WAITS_WITHOUT_ADVANCE));
+        if is_timely || (has_advanced && (!is_first || newest_ms > self.resumed.1)) {
+            self.resumed.0 = Duration::ZERO;
+        }
         let lag_ms = millis(now) - newest_ms;
         if complete_ms - newest_ms < RECOVERABLE_MS || complete_ms < 0 {
             self.was_live |= newest_ms >= 0;

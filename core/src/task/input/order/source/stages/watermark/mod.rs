@@ -5,6 +5,7 @@
 //! | `Idle` | The horizon | End offsets from after the wait show no newer timestamp, or its timestamps are in seconds |
 //! | `Advancing` | Its last record | Its highest timestamp rises. The wait is `max_delay`. |
 //! | `Sorting` | Its highest timestamp minus the bound | The same, or a record is within the bound. The wait is at least the bound. |
+//! | `Loading` | Nothing | Rows of its snapshot arrive, or the wall clock has not passed that. The wait is at least a second. |
 //! | `Rereading` | The last record that left the sorter | A restart, until the held records are read again |
 //! | `Behind` | As when advancing or sorting | It is active and read to its end, but far behind the horizon |
 //! | `Reported` | What the application in `written_by` reports | Always, for such a source |
@@ -20,6 +21,8 @@
 //! | `MAX_SKEW_MS` | 1 s | A clock further ahead of the wall clock comes from a wrong timestamp, which must not reach a journal. |
 //! | `FAR_BEHIND_MS` | 30 s | A partition that delays results by this much, for as long, is reported. |
 //! | `RECOVERABLE_MS` | 5 min | After a pause, a partition may make up this distance. From further behind, it is active only if it was live before, and gains on real time. |
+//! | `SNAPSHOT_WAIT` | 1 s | A table with a short `max_delay` is not loaded any more steadily than others. |
+//! | `QUIET_STEPS` | 32 | A long wait is committed in so many steps of at least a second, so that a restart continues it. |
 //! | `WAITS_WITHOUT_ADVANCE` | 10 | Records within the bound keep a partition active for this many waits, even if its time stalls. |
 
 mod activity;
@@ -32,7 +35,8 @@ use crate::{
     clock::millis,
     dsl::internal::{Stamp, mutants::is_injected},
     task::input::order::{
-        messages::{IdleCheck, Rules, Wait},
+        blocked::Awaited,
+        messages::{IdleCheck, Rules},
         milestone::Milestone,
     },
 };
@@ -43,6 +47,8 @@ const YEAR_2001_MS: i64 = 978_307_200_000;
 const MAX_SKEW_MS: i64 = 1_000;
 const FAR_BEHIND_MS: i64 = 30_000;
 const RECOVERABLE_MS: i64 = 300_000;
+const SNAPSHOT_WAIT: Duration = Duration::from_secs(1);
+const QUIET_STEPS: i64 = 32;
 const WAITS_WITHOUT_ADVANCE: u32 = 10;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -51,6 +57,7 @@ enum State {
     Idle,
     Advancing,
     Sorting,
+    Loading,
     Rereading,
     Behind {
         since_ms: i64,
@@ -138,6 +145,16 @@ impl Watermark {
         }
     }
 
+    /// Continues the wait of the partition's previous owner, which had fetched up to `fetched_ms`.
+    pub(crate) fn resume_wait(&mut self, quiet: i64, fetched_ms: i64) {
+        self.activity.resume(quiet, fetched_ms);
+    }
+
+    /// Returns what [`resume_wait`](Self::resume_wait) needs, unless a new wait is as good.
+    pub(crate) fn committed_wait(&self) -> Option<i64> {
+        self.activity.committed(self.newest_ms).filter(|_| self.rules.is_exact)
+    }
+
     pub(in crate::task::input::order) fn rules(&self) -> &Rules {
         &self.rules
     }
@@ -206,21 +223,33 @@ impl Watermark {
         !matches!(self.state, State::Idle | State::Reported)
     }
 
-    fn active_state(&self) -> State {
-        self.rules.bound.map_or(State::Advancing, |_| State::Sorting)
+    fn is_loading(&self) -> bool {
+        self.rules.snapshot_ms.is_some() && self.newest_ms <= 0 && self.complete.reached < 0
     }
 
-    /// Returns what would let the time advance.
-    pub(in crate::task::input::order) fn waits_for(&self) -> Wait {
-        let until = self.activity.idle_from().unwrap_or_default();
+    fn active_state(&self) -> State {
+        match self.rules.bound {
+            _ if self.is_loading() => State::Loading,
+            Some(_) => State::Sorting,
+            None => State::Advancing,
+        }
+    }
+
+    /// Returns what would let the time advance, and from when the partition is idle unless a record arrives.
+    pub(in crate::task::input::order) fn waits_for(&self) -> (Awaited, Option<Duration>) {
+        let (idle, until) = (Awaited::IdlePartition(self.rules.max_delay), self.activity.idle_from());
+        let bound = self
+            .rules
+            .bound
+            .filter(|bound| !bound.is_zero() && Some(*bound) >= self.rules.max_delay);
         match self.state {
-            _ if self.seal.until() < 0 => Wait::Promotion,
-            State::Idle => Wait::Horizon,
-            State::Advancing => Wait::Record { until },
-            State::Sorting => Wait::Bound { until },
-            State::Rereading => Wait::HeldRecords,
-            State::Behind { since_ms } => Wait::CatchUp { since_ms, until },
-            State::Reported => Wait::Application,
+            _ if self.seal.until() < 0 => (Awaited::Promotion, None),
+            State::Idle => (bound.map_or(idle, Awaited::Bound), None),
+            State::Advancing | State::Sorting => (bound.map_or(idle, Awaited::Bound), until),
+            State::Loading => (Awaited::Snapshot(self.rules.snapshot_ms.unwrap_or(0)), None),
+            State::Rereading => (Awaited::End, None),
+            State::Behind { .. } => (Awaited::LaggingPartition, until),
+            State::Reported => (Awaited::Application, None),
         }
     }
 
@@ -234,14 +263,20 @@ impl Watermark {
             self.state = State::Rereading;
             return false;
         }
-        let bound = self.rules.bound.filter(|_| !check.has_input_ended);
-        let (times, wait) = (
-            (self.newest_ms, self.complete.reached),
-            check.max_delay.max(bound.unwrap_or_default()),
-        );
-        let idle_from = self.activity.check(times, wait, self.is_active(), now);
+        let mut wait = (self.rules.max_delay.unwrap_or(check.max_delay)).max(self.rules.bound.unwrap_or_default());
+        if check.has_input_ended {
+            wait = wait.min(check.max_delay);
+        }
+        if self.is_loading() {
+            wait = wait.max(SNAPSHOT_WAIT);
+            if !check.has_input_ended && Some(self.wall_ms) <= self.rules.snapshot_ms {
+                self.activity.on_progress();
+            }
+        }
+        let idle_from = (self.activity).check((self.newest_ms, self.complete.reached), wait, self.is_active(), now);
         // The clock does not wait for the records that return in a cycle.
-        let is_awaited = (check.awaits_unsorted && !self.rules.is_own_output) || self.rules.bound.is_some();
+        let is_awaited =
+            (check.awaits_unsorted && !self.rules.is_own_output) || self.rules.bound.is_some() || self.is_loading();
         // A task may notice records late, so the wait ends by the time of the lookup: each record from before it is below the
         // end offset, and is read before the horizon applies.
         self.state = match self.state {
@@ -292,6 +327,17 @@ impl Watermark {
     pub(crate) fn observe_held(&mut self, time: i64) {
         (self.max_fetched_ms, self.newest_ms) = (self.max_fetched_ms.max(time), self.newest_ms.max(time));
         self.activity.on_timely_record();
+    }
+
+    /// Notes a fast record that a sorter takes. The horizon must reach its time, but the partition has not.
+    pub(crate) fn observe_fast(&mut self, time: i64) {
+        self.max_fetched_ms = self.max_fetched_ms.max(time);
+        self.activity.on_progress();
+    }
+
+    /// Notes the times of the partition and of a record that a sorter takes again after a restart.
+    pub(crate) fn observe_reread(&mut self, newest_ms: i64, time: i64) {
+        (self.max_fetched_ms, self.newest_ms) = (self.max_fetched_ms.max(time), self.newest_ms.max(newest_ms));
     }
 
     /// Notes a record that is within the bound, but was not held.
@@ -370,6 +416,9 @@ impl Watermark {
 
     /// Records the timestamp of a record beyond the head.
     pub(crate) fn observe_timestamp_ahead(&mut self, timestamp: i64) -> i64 {
+        if timestamp == 0 && self.is_loading() {
+            self.activity.on_progress();
+        }
         if timestamp.saturating_sub(self.max_fetched_ms.max(self.wall_ms)) <= MAX_AHEAD_MS {
             self.max_fetched_ms = self.max_fetched_ms.max(timestamp);
             self.newest_ms = self.newest_ms.max(timestamp);
@@ -403,14 +452,14 @@ impl Watermark {
         }
     }
 
-    /// Returns a `max_delay` in seconds with which such late records would have been in order, if any helps. The partition
+    /// Returns a `max_delay` in seconds with which such late records would have been in order. The partition
     /// is awaited while it pauses for less than that, and the horizon is never ahead of the wall clock minus that. The value
     /// is doubled, because the pause may not be over.
-    pub(crate) fn sufficient_delay_s(&self, (delay_ms, age_ms, pause): (i64, i64, Duration)) -> Option<i64> {
+    pub(crate) fn sufficient_delay_s(&self, (delay_ms, age_ms, pause): (i64, i64, Duration)) -> i64 {
         let is_awaited = self.rules.is_exact && (delay_ms < RECOVERABLE_MS || self.is_active());
         let wait_ms = millis(self.activity.wait());
         let from_pause = Some(millis(pause).max(wait_ms).saturating_mul(2)).filter(|_| is_awaited);
-        (self.state != State::Reported).then(|| age_ms.max(wait_ms).min(from_pause.unwrap_or(i64::MAX)) / 1_000 + 2)
+        age_ms.max(wait_ms).min(from_pause.unwrap_or(i64::MAX)) / 1_000 + 2
     }
 
     /// Returns the lowest stamp that a record from `position` on can have.

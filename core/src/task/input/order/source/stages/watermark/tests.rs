@@ -2,6 +2,7 @@
 use super::*;
 
 const WAIT: Duration = Duration::from_secs(1);
+const IDLE: Awaited = Awaited::IdlePartition(None);
 const NOW_MS: i64 = 1_700_000_000_000;
 
 fn watermark(bound: Option<Duration>) -> Watermark {
@@ -75,13 +76,13 @@ fn wait_ends_only_with_a_later_lookup_and_then_the_horizon_applies() {
     watermark.apply_horizon((NOW_MS + 500, 1), 1, None);
     assert_eq!(
         (watermark.waits_for(), watermark.complete_ms()),
-        (Wait::Record { until: 2 * WAIT }, NOW_MS - 1)
+        ((IDLE, Some(2 * WAIT)), NOW_MS - 1)
     );
     assert!(!watermark.check_idleness(&looked_up(2 * WAIT), false, 9 * WAIT));
     watermark.apply_horizon((NOW_MS + 500, 1), 1, None);
     assert_eq!(
         (watermark.waits_for(), watermark.complete_ms()),
-        (Wait::Horizon, NOW_MS + 500)
+        ((IDLE, None), NOW_MS + 500)
     );
 }
 
@@ -89,16 +90,16 @@ fn wait_ends_only_with_a_later_lookup_and_then_the_horizon_applies() {
 fn sorted_partition_is_awaited_for_its_bound_and_while_it_rereads() {
     let mut watermark = watermark(Some(5 * WAIT));
     watermark.check_idleness(&looked_up(WAIT), true, WAIT);
-    assert_eq!(watermark.waits_for(), Wait::HeldRecords);
+    assert_eq!(watermark.waits_for(), (Awaited::End, None));
     watermark.observe_held(NOW_MS);
     watermark.check_idleness(&looked_up(WAIT), false, WAIT);
-    assert_eq!(watermark.waits_for(), Wait::Bound { until: 6 * WAIT });
+    assert_eq!(watermark.waits_for(), (Awaited::Bound(5 * WAIT), Some(6 * WAIT)));
     let ended = IdleCheck {
         has_input_ended: true,
         ..looked_up(2 * WAIT)
     };
     watermark.check_idleness(&ended, false, 2 * WAIT);
-    assert_eq!(watermark.waits_for(), Wait::Horizon);
+    assert_eq!(watermark.waits_for(), (Awaited::Bound(5 * WAIT), None));
 }
 
 #[test]
@@ -112,15 +113,12 @@ fn partition_is_reported_after_it_has_been_far_behind_for_long() {
         (watermark.waits_for(), watermark.long_behind_at_ms())
     };
     let (since_ms, until) = (NOW_MS + 60_000, 2 * WAIT);
-    assert_eq!(step(NOW_MS, since_ms), (Wait::CatchUp { since_ms, until }, None));
+    assert_eq!(step(NOW_MS, since_ms), ((Awaited::LaggingPartition, Some(until)), None));
     assert_eq!(
         step(NOW_MS + 1, since_ms + 31_000),
-        (Wait::CatchUp { since_ms, until }, Some(NOW_MS + 1))
+        ((Awaited::LaggingPartition, Some(until)), Some(NOW_MS + 1))
     );
-    assert_eq!(
-        step(since_ms + 30_000, since_ms + 32_000),
-        (Wait::Record { until }, None)
-    );
+    assert_eq!(step(since_ms + 30_000, since_ms + 32_000), ((IDLE, Some(until)), None));
 }
 
 #[test]
@@ -129,10 +127,7 @@ fn timestamps_in_seconds_hold_no_clock() {
     watermark.pass(NOW_MS / 1_000);
     watermark.check_idleness(&looked_up(WAIT), false, WAIT);
     watermark.apply_horizon((NOW_MS, 1), 1, None);
-    assert_eq!(
-        (watermark.waits_for(), watermark.complete_ms()),
-        (Wait::Horizon, NOW_MS)
-    );
+    assert_eq!((watermark.waits_for(), watermark.complete_ms()), ((IDLE, None), NOW_MS));
 }
 
 #[test]
@@ -147,13 +142,13 @@ fn reports_alone_advance_a_written_topic_and_a_seal_limits_them() {
     watermark.apply_horizon((NOW_MS - 9, 2), 1, Some(-1));
     assert_eq!(
         (watermark.waits_for(), watermark.complete_ms()),
-        (Wait::Application, -1)
+        ((Awaited::Application, None), -1)
     );
     watermark.set_seal(Seal::Draining(NOW_MS - 5));
     watermark.apply_horizon((NOW_MS, 2), 2, Some(-1));
     assert_eq!(watermark.complete_ms(), NOW_MS - 5);
     watermark.set_seal(Seal::Paused);
-    assert_eq!(watermark.waits_for(), Wait::Promotion);
+    assert_eq!(watermark.waits_for(), (Awaited::Promotion, None));
 }
 
 #[test]
@@ -163,4 +158,70 @@ fn timestamp_far_ahead_moves_no_stamp() {
         [NOW_MS, NOW_MS + MAX_AHEAD_MS + 1, NOW_MS + 1].map(|time| watermark.pass(time)),
         [NOW_MS, NOW_MS, NOW_MS + 1]
     );
+}
+
+/// Returns at which of the first 30 seconds the partition is first idle. `each` runs before each check.
+fn first_idle(watermark: &mut Watermark, mut each: impl FnMut(&mut Watermark, u32)) -> Option<u32> {
+    (0..30).find(|second| {
+        each(watermark, *second);
+        watermark.check_idleness(&looked_up(*second * WAIT), false, *second * WAIT);
+        !watermark.is_active()
+    })
+}
+
+#[test]
+fn a_source_with_its_own_max_delay_is_awaited_for_that() {
+    let mut watermark = watermark(None);
+    watermark.rules.max_delay = Some(7 * WAIT);
+    watermark.pass(NOW_MS);
+    assert_eq!(first_idle(&mut watermark, |_, _| ()), Some(7));
+}
+
+#[test]
+fn a_snapshot_is_awaited_while_it_arrives_and_until_its_time() {
+    let idle_at = |snapshot_ms, last_row: u32| {
+        let mut watermark = watermark(None);
+        watermark.rules.snapshot_ms = Some(snapshot_ms);
+        first_idle(&mut watermark, |watermark, second| {
+            watermark.set_wall_clock(NOW_MS + 1_000 * i64::from(second));
+            if second <= last_row {
+                watermark.observe_timestamp_ahead(0);
+                watermark.pass(0);
+            }
+        })
+    };
+    assert_eq!([idle_at(5, 20), idle_at(NOW_MS + 9_000, 2)], [Some(21), Some(10)]);
+}
+
+#[test]
+fn a_restart_continues_the_wait_unless_the_partition_has_a_new_record() {
+    let mut before = watermark(Some(20 * WAIT));
+    before.observe_held(NOW_MS);
+    for second in [0, 12] {
+        before.check_idleness(&looked_up(second * WAIT), false, second * WAIT);
+    }
+    for (newest_ms, expected) in [(NOW_MS, 8), (NOW_MS + 1, 20)] {
+        let mut after = watermark(Some(20 * WAIT));
+        after.resume_wait(before.committed_wait().unwrap(), NOW_MS);
+        after.observe_reread(NOW_MS, NOW_MS);
+        after.observe_timestamp_ahead(newest_ms);
+        assert_eq!(first_idle(&mut after, |_, _| ()), Some(expected));
+    }
+}
+
+#[test]
+fn a_backfill_stays_one_after_a_restart() {
+    let fill = |watermark: &mut Watermark, from: u32| {
+        watermark.promise(NOW_MS);
+        for second in from..from + 4 {
+            watermark.pass(NOW_MS - MAX_AHEAD_MS + 3_600_000 * i64::from(second));
+            watermark.check_idleness(&looked_up(second * WAIT), false, second * WAIT);
+        }
+    };
+    let mut before = watermark(None);
+    fill(&mut before, 0);
+    let mut after = Watermark::new(before.rules, before.time(), NOW_MS);
+    after.resume_wait(before.committed_wait().unwrap(), before.max_fetched_ms());
+    fill(&mut after, 4);
+    assert!(!after.is_active());
 }
