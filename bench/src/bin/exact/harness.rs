@@ -100,6 +100,40 @@ impl Harness {
         })
     }
 
+    /// Returns running instances of the join with a table, once each has tasks.
+    pub(crate) fn start_join(
+        &mut self,
+        mode: Mode,
+        commits: Commits,
+        input: &str,
+        instances: u8,
+    ) -> Result<Vec<Run>, BoxError> {
+        let (table, output) = (self.create_topic("CreateTime")?, self.create_topic("CreateTime")?);
+        let (topology, id) = (
+            topologies::join(mode, [input, &table, &output])?,
+            self.unique_name("app"),
+        );
+        let mut runs = Vec::new();
+        for _ in 0..instances {
+            let configure = |_| StreamsConfig::new(&id).commit_when_idle(commits == Commits::WhenIdle);
+            let run = self.launch(topology.clone(), output.clone(), configure)?;
+            run.app.handle().resume()?;
+            runs.push(run);
+        }
+        let tasks = |run: &Run| {
+            run.app
+                .metrics_handle()
+                .report()
+                .tasks
+                .iter()
+                .filter(|task| task.is_running)
+                .count()
+        };
+        let share = 2 * PARTITIONS as usize / usize::from(instances);
+        runs[0].wait_until(|_| runs.iter().all(|run| tasks(run) >= share))?;
+        Ok(runs)
+    }
+
     /// Like `start_paused`, for any topology and settings.
     pub(crate) fn launch(
         &mut self,

@@ -47,7 +47,13 @@ pub(crate) fn compare(harness: &mut Harness, options: &Options) -> Result<(), Bo
     if options.warm_up_seconds > 0 {
         let load = Load::new(harness, 500, options.warm_up_seconds / 2)?;
         for case in [UNORDERED, BROKER_TIME] {
-            measure(harness, case, Commits::WhenIdle, &load, &mut Samples::default())?;
+            measure(
+                harness,
+                case,
+                (Commits::WhenIdle, options),
+                &load,
+                &mut Samples::default(),
+            )?;
         }
     }
     println!("{HEADER}");
@@ -62,15 +68,17 @@ pub(crate) fn compare(harness: &mut Harness, options: &Options) -> Result<(), Bo
 
 fn compare_cases(harness: &mut Harness, commits: Commits, rate: u32, options: &Options) -> Result<(), BoxError> {
     let load = Load::new(harness, rate, options.seconds)?;
-    let cases = match options.sorting {
-        true => &[ORDERED, (Mode::Sorted, "CreateTime")][..],
-        false => &[UNORDERED, ORDERED, BROKER_TIME],
+    let cases = match (options.sorting, options.table) {
+        (true, _) => &[ORDERED, (Mode::Sorted, "CreateTime")][..],
+        (_, true) => &[UNORDERED, ORDERED],
+        _ => &[UNORDERED, ORDERED, BROKER_TIME],
     };
     let mut cases = Vec::from_iter(cases.iter().map(|case| (*case, Samples::default())));
     for _ in 0..options.runs {
         // The baseline runs last, so that a broker that is still warming up does not lower the ratios.
         for (case, samples) in cases.iter_mut().rev() {
-            measure(harness, *case, commits, &load, samples).map_err(|error| format!("{case:?}: {error}"))?;
+            measure(harness, *case, (commits, options), &load, samples)
+                .map_err(|error| format!("{case:?}: {error}"))?;
         }
     }
     let commits = match commits {
@@ -95,21 +103,24 @@ fn compare_cases(harness: &mut Harness, commits: Commits, rate: u32, options: &O
 fn measure(
     harness: &mut Harness,
     (mode, timestamps): Case,
-    commits: Commits,
+    (commits, options): (Commits, &Options),
     load: &Load,
     samples: &mut Samples,
 ) -> Result<(), BoxError> {
     let input = harness.create_topic(timestamps)?;
-    let run = harness.start_paused(Part::Latency, mode, commits, &input)?;
-    run.app.handle().resume()?;
+    let runs = match options.table {
+        true => harness.start_join(mode, commits, &input, options.instances)?,
+        false => vec![harness.start_paused(Part::Latency, mode, commits, &input)?],
+    };
+    runs[0].app.handle().resume()?;
     let (cluster, start) = (&harness.cluster, Instant::now());
     thread::scope(|scope| {
         let sender = scope.spawn(|| load.send(cluster, &input, start));
-        let received = load.receive(cluster, &run, start, samples);
+        let received = load.receive(cluster, &runs[0], start, samples);
         sender.join().map_err(|_| "the producer has panicked")??;
         received
     })?;
-    run.close().map(drop)
+    runs.into_iter().try_for_each(|run| run.close().map(drop))
 }
 
 impl Load {

@@ -49,6 +49,12 @@ struct Options {
     /// Latency: the commit settings, separated by commas.
     #[arg(long, value_delimiter = ',', default_value = "when-idle")]
     commits: Vec<Commits>,
+    /// Latency: join the re-keyed bids with an empty table, which has a `max_delay` of 20 ms under `exact()`.
+    #[arg(long, conflicts_with_all = ["versions", "sorting"])]
+    table: bool,
+    /// Latency: the instances, which all run in this process.
+    #[arg(long, default_value_t = 1, requires = "table", value_parser = value_parser!(u8).range(1..=12))]
+    instances: u8,
     /// Latency: the measured length of a run.
     #[arg(long, default_value_t = 10, value_parser = value_parser!(u16).range(1..))]
     seconds: u16,

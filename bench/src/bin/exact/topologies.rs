@@ -26,7 +26,7 @@ pub(crate) enum Mode {
 impl Mode {
     pub(crate) fn name(self) -> &'static str {
         match self {
-            Self::New => "new()",
+            Self::New => "like_kafka_streams()",
             Self::Exact => "exact()",
             Self::Sorted => "sort_within",
         }
@@ -65,6 +65,21 @@ pub(crate) fn build(part: Part, mode: Mode, input: &str, output: &str) -> Result
         }
         Part::Latency => bids.select_key(bidder).repartition().to(output),
     }
+    builder.build()
+}
+
+/// Re-keys the bids by bidder, and looks each up in a quiet table.
+pub(crate) fn join(mode: Mode, [input, table, output]: [&str; 3]) -> Result<Topology, BuildError> {
+    let rows = Consumed::<i64, i64>::topic(table);
+    let (builder, rows) = match mode {
+        Mode::New => (StreamsBuilder::like_kafka_streams(), rows),
+        Mode::Exact | Mode::Sorted => (StreamsBuilder::exact(), rows.max_delay(millis(20))),
+    };
+    builder.default_serde::<Bid>(json());
+    let bids = builder
+        .stream(Consumed::<i64, Bid>::topic(input))
+        .select_key(|_, bid| bid.bidder as i64);
+    bids.left_join(&builder.table(rows), |bid, _| bid.clone()).to(output);
     builder.build()
 }
 
