@@ -324,6 +324,9 @@ pub(super) fn with_topics(mut simulator: Simulator, plan: &Plan, versions: &[Pla
     }
     for source in plan.sources() {
         simulator = simulator.topic(source_topic(source), plan.partitions_of(source));
+        if plan.has_snapshot(source) {
+            simulator = simulator.compacted(source_topic(source));
+        }
         if let Some(topic) = plan.audit_topic(source) {
             simulator = simulator.topic(topic, 1);
         }

@@ -226,6 +226,31 @@ impl Mode {
     }
 }
 
+/// Adds snapshots, several `max_delay` values and a fast device, unless the model then has no results.
+fn draw_timings(
+    seed: u64,
+    draw: &mut SeedRng,
+    first: (&mut Plan, &mut Results),
+    follower: Option<&mut (Plan, Results)>,
+) {
+    let mut all = Vec::from_iter(
+        [first]
+            .into_iter()
+            .chain(follower.map(|(plan, results)| (plan, results))),
+    );
+    let mut plans = Vec::from_iter(all.iter().map(|(plan, _)| (**plan).clone()));
+    let keeps_rules = plans[0].sorting.as_ref().is_none_or(sorted::Sorting::allows_snapshots);
+    let allows_snapshots = keeps_rules && ingress::Ingress::of(seed, &plans[0]).is_none();
+    exact::timings::draw(&mut Vec::from_iter(&mut plans), draw, allows_snapshots);
+    sorted::add_fast_device(draw, &mut plans[0]);
+    plans.iter_mut().for_each(sorted::sort_input);
+    if let Some(results) = plans.iter().map(model::run_whole).collect::<Option<Vec<_>>>() {
+        for ((plan, known), new) in all.iter_mut().zip(plans.into_iter().zip(results)) {
+            (**plan, **known) = new;
+        }
+    }
+}
+
 /// The topology and the input of a seed.
 pub struct Combination {
     seed: u64,
@@ -303,6 +328,12 @@ impl Combination {
         // The plans of a promotion have been edited already.
         if matches!(mode, Mode::Exact | Mode::Sorted) && follower.is_none() {
             plan.draw_omissions(seed);
+        }
+        if matches!(mode, Mode::Exact | Mode::Versions | Mode::Sorted)
+            && !is_recorded
+            && !RECORDED_SEEDS.contains(&seed)
+        {
+            draw_timings(seed, &mut draw, (&mut plan, &mut results), follower.as_mut());
         }
         is_wanted(&plan).then(|| match follower {
             Some(_) => Self {

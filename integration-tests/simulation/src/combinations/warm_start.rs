@@ -81,7 +81,7 @@ impl Plan {
 
     pub(super) fn consumed(&self, source: usize, origin: i64) -> Consumed<i64, i64> {
         let consumed = self.with_exact_options(source, Consumed::from(source_topic(source)));
-        let consumed = self.with_sorting_options(source, consumed);
+        let consumed = self.with_timing(source, self.with_sorting_options(source, consumed), origin);
         match self.warm_start.as_ref().filter(|start| start.sources.contains(&source)) {
             Some(start) => consumed.history_before(origin + start.cut_over),
             None => consumed,

@@ -84,7 +84,7 @@ pub(in super::super) const OPERATORS: [(&str, Add); 52] = [
 
 /// The operators and shapes that only plans for `StreamsBuilder::exact` have. A repeated one is more likely.
 #[rustfmt::skip]
-pub(in super::super) const EXACT_OPERATORS: [(&str, Add); 13] = [
+pub(in super::super) const EXACT_OPERATORS: [(&str, Add); 15] = [
     ("peek", |g, at| g.stateless(Op::Tap(Tap::Peek), at)),
     ("for_each", |g, at| g.stateless(Op::Tap(Tap::ForEach), at)),
     ("print", |g, at| g.stateless(Op::Tap(Tap::Print), at)),
@@ -98,6 +98,8 @@ pub(in super::super) const EXACT_OPERATORS: [(&str, Add); 13] = [
     ("foreign-key join", |g, at| g.follow_foreign_key_join(at)),
     ("foreign-key join", |g, at| g.follow_foreign_key_join(at)),
     ("delete_empty_groups", |g, at| g.regroup(true, at)),
+    ("reference data", |g, at| g.look_up_in_new_table(at)),
+    ("reference data", |g, at| g.look_up_in_new_table(at)),
 ];
 
 /// The operators that `StreamsBuilder::exact` rejects. Recorded seeds have them too.
@@ -311,6 +313,12 @@ impl Generator<'_> {
     fn lookup(&mut self, grace: Option<i64>, at: usize) -> Option<usize> {
         let inputs = self.two_inputs(at)?;
         self.look_up_in(grace, inputs)
+    }
+
+    /// Only a table that nothing else uses can have a snapshot.
+    fn look_up_in_new_table(&mut self, at: usize) -> Option<usize> {
+        let table = self.add(Op::SourceTable { ttl: None }, &[])?;
+        self.look_up_in(None, [at, table])
     }
 
     fn look_up_in(&mut self, grace: Option<i64>, [stream, table]: [usize; 2]) -> Option<usize> {

@@ -9,6 +9,7 @@ mod omissions;
 pub(super) mod producers;
 mod rejections;
 mod ties;
+pub(super) mod timings;
 
 use std::collections::BTreeSet;
 
@@ -29,6 +30,7 @@ const MAX_REJECTIONS: usize = 30;
 pub(super) struct Exact {
     /// One entry for each source, in the order of the nodes.
     producers: Vec<Producers>,
+    timings: Vec<timings::Timing>,
     omissions: Omissions,
     /// Whether the user accepts an offered risk even if an edit would remove it.
     prefers_risks: bool,
@@ -124,6 +126,16 @@ pub(super) fn properties(plan: &Plan, results: &Results) -> BTreeSet<String> {
     let faults = plan.sources().flat_map(|source| plan.producers(source).faults());
     let mut all = BTreeSet::from_iter(shapes.map(|shape| format!("shape: {shape}")));
     all.extend(faults.map(|fault| format!("producer: {fault}")));
+    all.extend(
+        plan.sources()
+            .filter(|n| plan.has_snapshot(*n))
+            .map(|_| "option: snapshot_until".to_owned()),
+    );
+    all.extend(
+        plan.sources()
+            .filter_map(|n| plan.own_delay_ms(n))
+            .map(|_| "option: max_delay".to_owned()),
+    );
     all.extend(exact.edits.iter().map(|edit| format!("edit: {edit}")));
     all.extend(exact.accepted.iter().map(|risk| format!("risk: {risk:?}")));
     all.extend(exact.output.map(|_| "compared before the last operator".to_owned()));

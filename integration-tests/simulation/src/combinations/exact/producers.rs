@@ -92,7 +92,8 @@ impl Plan {
 
     /// Returns how far ahead the copy that precedes the record is, if it has one.
     pub(in super::super) fn future_copy_ms(&self, record: &Input) -> Option<i64> {
-        Some(self.producers(record.source).future_ms).filter(|ms| *ms != 0 && record.value % 7 == 1)
+        Some(self.producers(record.source).future_ms)
+            .filter(|ms| *ms != 0 && record.value % 7 == 1 && !record.is_snapshot())
     }
 
     /// Follows the advice of the error reply to a misplaced request. Start-up does not reject a few of those.

@@ -75,7 +75,11 @@ impl Sorting {
 
     pub(super) fn delay_ms(&self, plan: &Plan, record: &Input) -> i64 {
         let (bound_ms, mut draw) = (self.bound_ms(plan, record), self.random(&[record.key, record.value]));
+        if let Some(ahead_ms) = plan.ahead_ms(record) {
+            return -ahead_ms;
+        }
         match (self.scenario, draw.next_below(8)) {
+            _ if record.is_snapshot() => 0,
             (Scenario::FastClock { time, ahead_ms }, _) if record.time == time => -ahead_ms,
             (Scenario::LateRecords, 7) if bound_ms > 0 => bound_ms + pick(&mut draw, &[1, 10, 50, 200]),
             (_, 0..3) => 0,
@@ -125,7 +129,7 @@ impl Sorting {
             let bound_ms = self.bound_ms(plan, record);
             let partition = partitions.entry(place).or_insert_with(|| Partition {
                 pending: VecDeque::new(),
-                wait_ms: bound_ms.max(self.max_delay_ms),
+                wait_ms: bound_ms.max(plan.own_delay_ms(record.source).unwrap_or(self.max_delay_ms)),
                 is_sorted: bound_ms > 0,
                 highest: None,
                 idle_at: 0,

@@ -48,6 +48,14 @@ enum Scenario {
     Promotions,
 }
 
+#[derive(Clone, Copy, Debug)]
+struct FastRecord {
+    /// The number of its source.
+    source: usize,
+    key_and_value: (i64, i64),
+    ahead_ms: i64,
+}
+
 #[derive(Clone, Debug)]
 pub(super) struct Sorting {
     scenario: Scenario,
@@ -58,6 +66,8 @@ pub(super) struct Sorting {
     other_bounds_ms: Vec<i64>,
     /// Whether a source that loses its bound gets `sort_within(Duration::ZERO)`, as the manual requires.
     keeps_option: bool,
+    /// A record whose event time is ahead of its Kafka timestamp.
+    fast: Option<FastRecord>,
     /// Determines the delay of each record and the pace of each partition.
     salt: u64,
 }
@@ -87,6 +97,7 @@ impl Sorting {
                 _ => pick(draw, &[50, 200, 200, DEFAULT_MAX_DELAY_MS]),
             },
             keeps_option: true,
+            fast: None,
             salt: draw.next_below(1 << 30),
         }
     }
@@ -110,6 +121,10 @@ impl Sorting {
         }
     }
 
+    pub(super) fn allows_snapshots(&self) -> bool {
+        matches!(self.scenario, Scenario::Plain | Scenario::Promotions)
+    }
+
     fn breaks_rules(&self) -> bool {
         matches!(self.scenario, Scenario::LongPauses | Scenario::LateRecords)
     }
@@ -123,7 +138,7 @@ impl Plan {
 
     /// Returns by how much the Kafka timestamps of a source are later than its event times, if it has an extractor.
     fn kafka_delay_ms(&self, source: usize) -> Option<i64> {
-        if self.has_table_extractor(source) {
+        if self.has_table_extractor(source) || self.fast_record(source).is_some() {
             return Some(0);
         }
         let sorting = self.sorting.as_ref()?;
@@ -139,9 +154,20 @@ impl Plan {
         })
     }
 
+    fn fast_record(&self, source: usize) -> Option<FastRecord> {
+        (self.sorting.as_ref()?.fast).filter(|fast| fast.source == self.source_number(source))
+    }
+
+    /// Returns how far a record is ahead of its arrival, if it comes from the fast device.
+    fn ahead_ms(&self, record: &Input) -> Option<i64> {
+        let fast = self.fast_record(record.source)?;
+        (fast.key_and_value == (record.key, record.value)).then_some(fast.ahead_ms)
+    }
+
     /// Returns the Kafka timestamp of an input record, relative to the origin.
     pub(super) fn kafka_time(&self, record: &Input) -> i64 {
-        record.time + self.kafka_delay_ms(record.source).unwrap_or(0)
+        let delay_ms = self.kafka_delay_ms(record.source).filter(|_| !record.is_snapshot());
+        record.time + delay_ms.unwrap_or(0) - self.ahead_ms(record).unwrap_or(0)
     }
 
     pub(super) fn has_time_in_seconds(&self, source: usize) -> bool {
@@ -155,8 +181,10 @@ impl Plan {
         }
         if let Some(delay_ms) = self.kafka_delay_ms(source) {
             let unit_ms = if self.has_time_in_seconds(source) { 1_000 } else { 1 };
-            topic = topic.timestamps(TimestampExtractor::custom(move |row| {
-                (row.timestamp - delay_ms) / unit_ms
+            let fast = self.fast_record(source);
+            topic = topic.timestamps(TimestampExtractor::<i64, i64>::custom(move |row| {
+                let fast = fast.filter(|fast| fast.key_and_value == (*row.key, *row.value));
+                (row.timestamp - delay_ms + fast.map_or(0, |fast| fast.ahead_ms)) / unit_ms
             }));
             if !self.omissions().tombstone_time {
                 topic = topic.tombstone_time(move |tombstone| tombstone.timestamp - delay_ms);
@@ -242,13 +270,53 @@ fn plan(draw: &mut SeedRng, kind: u64) -> (Plan, Results) {
             15..18 => add_fast_clock(draw, &mut plan, &mut sorting, at / 2),
             _ => {}
         }
-        // Records with equal timestamps are processed in offset order, so the model must get them in that order.
-        let mut input = plan.input.clone();
-        input.sort_by_key(|record| (record.time, sorting.delay_ms(&plan, record)));
-        (plan.input, plan.sorting) = (input, Some(sorting));
+        plan.sorting = Some(sorting);
+        sort_input(&mut plan);
         if let Some(results) = draw::results(&plan).filter(|results| !results.output.is_empty()) {
             return (plan, results);
         }
+    }
+}
+
+/// Records with equal timestamps are processed in offset order, so the model must get them in that order.
+pub(super) fn sort_input(plan: &mut Plan) {
+    if let Some(sorting) = &plan.sorting {
+        let mut input = plan.input.clone();
+        input.sort_by_key(|record| (record.time, sorting.delay_ms(plan, record)));
+        plan.input = input;
+    }
+}
+
+/// Gives one record of a stream an event time that no bound covers. An earlier record of its partition is punctual.
+pub(super) fn add_fast_device(draw: &mut SeedRng, plan: &mut Plan) {
+    let at = draw.next_below(plan.input.len() as u64) as usize;
+    let (record, ahead_ms) = (plan.input[at], pick(draw, &[1_001, 1_600, 40_000]));
+    let Some(sorting) = plan
+        .sorting
+        .as_ref()
+        .filter(|sorting| sorting.scenario == Scenario::Plain)
+    else {
+        return;
+    };
+    let of_source = || plan.input.iter().filter(|other| other.source == record.source);
+    let precedes = |other: &Input| {
+        plan.source_partition(other) == plan.source_partition(&record)
+            && other.time + sorting.delay_ms(plan, other) < record.time
+    };
+    let is_unique = of_source()
+        .filter(|other| (other.key, other.value) == (record.key, record.value))
+        .count()
+        == 1;
+    let is_stream = matches!(plan.nodes[record.source].op, Op::Source { .. });
+    let is_sorted = plan.needed_bound_ms(record.source).is_some() || !plan.omissions().bounds;
+    let fast = FastRecord {
+        source: plan.source_number(record.source),
+        key_and_value: (record.key, record.value),
+        ahead_ms,
+    };
+    if is_stream && is_sorted && is_unique && of_source().any(precedes) && draw.next_below(2) == 0 {
+        plan.input[at].time += ahead_ms;
+        plan.sorting.iter_mut().for_each(|sorting| sorting.fast = Some(fast));
     }
 }
 
@@ -364,6 +432,7 @@ pub(super) fn properties(plan: &Plan) -> Vec<String> {
         |n: usize| matches!(plan.nodes[n].op, Op::SourceTable { .. }) && plan.kafka_delay_ms(n).is_some();
     let all = [
         (true, scenario),
+        (sorting.fast.is_some(), "a fast device"),
         (sorting.bounds_ms.contains(&0), "a source without a bound"),
         (plan.sources().any(has_tombstone_time), "tombstone_time"),
         (arrival::count_behind(plan, |_| 0) > 0, "a partition out of order"),
