@@ -34,7 +34,7 @@ async fn reports_old_refunds(site: &Site, is_source_added: bool) {
         .await;
     if !is_source_added {
         let app = started.unwrap();
-        assert!(within(PATIENCE, || app.metrics().records_misordered == 100).await);
+        assert!(within(TIMEOUT, || app.metrics().records_misordered == 100).await);
         return;
     }
     let error = started.unwrap_err().to_string();
@@ -70,7 +70,7 @@ async fn continues(site: &Site, stops_first: bool) {
     };
     let first = site.start(topology.clone()).await;
     let began = now();
-    assert!(within(PATIENCE, || pay() > Some(began + SECOND)).await);
+    assert!(within(TIMEOUT, || pay() > Some(began + SECOND)).await);
     if stops_first {
         first.close(CloseOptions::default()).await.unwrap();
     }
@@ -88,7 +88,7 @@ async fn continues(site: &Site, stops_first: bool) {
             .iter()
             .any(|task| task.is_running)
     };
-    assert!(within(PATIENCE, || pay().is_some() && has_tasks()).await);
+    assert!(within(TIMEOUT, || pay().is_some() && has_tasks()).await);
     let due_soon = Some(now() - BOUND_MS + 2 * SECOND);
     assert!(within(seconds(11), || pay() > due_soon).await, "the output has stopped");
     assert_eq!(second.metrics().records_out_of_order, 0);

@@ -135,12 +135,12 @@ async fn a_burst_of_fast_records_survives_restarts_and_closes_no_window() {
                 .to_keyed_by(site.topic("out"), |window| window.window.start.to_string());
         });
         let app = site.start(topology).await;
-        assert!(within(PATIENCE, || app.metrics().records_processed >= processed).await);
+        assert!(within(TIMEOUT, || app.metrics().records_processed >= processed).await);
         app.close(CloseOptions::default()).await.unwrap();
     }
     site.write("payments", records[100..].to_vec());
     let app = start().await;
-    app.finish(PATIENCE).await.unwrap();
+    app.finish(TIMEOUT).await.unwrap();
     assert_eq!(
         (app.metrics().records_dropped, app.metrics().records_out_of_order),
         (0, 0)
@@ -204,6 +204,6 @@ async fn a_tombstone_deletes_the_fast_row_before_it() {
             .map_values(move |row| row.map_or(-1, |ms| ms - time))
             .to(site.topic("out"));
     });
-    site.start(topology).await.finish(PATIENCE).await.unwrap();
+    site.start(topology).await.finish(TIMEOUT).await.unwrap();
     assert_eq!(site.output(), [0, 40_000, -1]);
 }

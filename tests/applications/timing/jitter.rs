@@ -13,7 +13,7 @@ async fn disorder(site: &Site, source: Consumed<String, i64>, behind_ms: &[i64])
             drop(b.stream(source).group_by_key().reduce_with(|_, last| *last, "last"))
         }))
         .await;
-    assert!(within(PATIENCE, || !site.log("behind their partition").is_empty()).await);
+    assert!(within(TIMEOUT, || !site.log("behind their partition").is_empty()).await);
     let (line, counts) = (site.log("behind their partition").remove(0), app.metrics());
     (line, counts.records_out_of_order, counts.records_misordered)
 }

@@ -17,7 +17,7 @@ use crate::support::{
     site::{DAY, HOUR, MINUTE, SECOND, now_ms as now},
 };
 
-const PATIENCE: Duration = Duration::from_secs(180);
+const TIMEOUT: Duration = Duration::from_secs(180);
 
 /// The value of each record is its event time.
 type Times = KStream<String, i64>;
@@ -84,7 +84,7 @@ impl Site {
 
     async fn run(&self, app: KafkaStreamsBuilder, topology: Topology) -> KafkaStreams {
         let app = app.start_on(self.cluster.clone(), topology).await.unwrap();
-        app.until_running(PATIENCE).await.unwrap();
+        app.until_running(TIMEOUT).await.unwrap();
         app
     }
 
@@ -94,7 +94,7 @@ impl Site {
 
     async fn catch_up(&self, topology: Topology) -> KafkaStreams {
         let app = self.start(topology).await;
-        app.until_caught_up(PATIENCE).await.unwrap();
+        app.until_caught_up(TIMEOUT).await.unwrap();
         app
     }
 
@@ -135,7 +135,7 @@ impl Site {
 
     /// Returns the number of records in those counts, once all windows are closed.
     async fn counted(&self, app: KafkaStreams) -> i64 {
-        app.finish(PATIENCE).await.unwrap();
+        app.finish(TIMEOUT).await.unwrap();
         app.close(CloseOptions::default()).await.unwrap();
         self.output().iter().sum()
     }

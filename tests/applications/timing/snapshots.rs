@@ -110,7 +110,7 @@ async fn with_the_risk_a_metric_counts_the_records_without_a_row() {
             .map(|(_, n)| n)
             .sum()
     };
-    assert!(missed > 0 && within(PATIENCE, || unmatched() == missed).await);
+    assert!(missed > 0 && within(TIMEOUT, || unmatched() == missed).await);
 }
 
 #[tokio::test]
@@ -122,7 +122,7 @@ async fn a_snapshot_that_is_still_arriving_is_awaited() {
         site.write("customers", [row(card(n), loaded_at)]);
         sleep(millis(100)).await;
     }
-    app.until_caught_up(PATIENCE).await.unwrap();
+    app.until_caught_up(TIMEOUT).await.unwrap();
     assert_eq!(site.output().len(), 31);
 }
 
@@ -141,7 +141,7 @@ async fn a_warm_start_and_a_replay_see_the_snapshot() {
     let app = site
         .app("app")
         .history(site.topic("payments"), MemoryInput::new(history.clone()));
-    site.run(app, topology).await.finish(PATIENCE).await.unwrap();
+    site.run(app, topology).await.finish(TIMEOUT).await.unwrap();
     assert_eq!(site.output().len(), 62);
 
     let topology = exact(|b| join(&site, b, Some(now())));

@@ -5,7 +5,7 @@ use super::*;
 async fn explanation(site: &Site, topology: Topology) -> String {
     let _app = site.start(topology).await;
     site.write("payments", [(card(0), now(), now())]);
-    assert!(within(PATIENCE, || !site.log("results wait").is_empty()).await);
+    assert!(within(TIMEOUT, || !site.log("results wait").is_empty()).await);
     site.log("results wait").remove(0)
 }
 
@@ -48,7 +48,7 @@ async fn continues_during_a_backfill(site: &Site, topic: &str) {
         site.write("payments", (0..9).map(|n| (card(n), now(), now())));
         site.output().into_iter().max()
     };
-    assert!(within(PATIENCE, || pay().is_some()).await);
+    assert!(within(TIMEOUT, || pay().is_some()).await);
     let start = now();
     let has_continued = within(seconds(45), || {
         site.write(
@@ -86,16 +86,16 @@ async fn a_source_is_awaited_for_its_own_max_delay() {
     let mirror = Consumed::topic(site.topic("customers")).max_delay(minutes(10));
     let (app, time) = (site.start(joined(&site, mirror)).await, now());
     site.write("payments", [(card(0), 7, time)]);
-    assert!(within(PATIENCE, || !site.log("max_delay of its source (600s)").is_empty()).await);
+    assert!(within(TIMEOUT, || !site.log("max_delay of its source (600s)").is_empty()).await);
     site.write("customers", [(card(0), 2, time - 1), (card(1), 0, now())]);
-    assert!(within(PATIENCE, || site.output() == [5]).await);
+    assert!(within(TIMEOUT, || site.output() == [5]).await);
     let report = || app.metrics_handle().report().tasks.remove(0).partitions;
     let has_delay = || {
         report()
             .iter()
             .any(|own| own.topic.contains("customers") && own.delay_seconds >= Some(2.0))
     };
-    assert!(within(PATIENCE, has_delay).await);
+    assert!(within(TIMEOUT, has_delay).await);
 }
 
 #[tokio::test]
@@ -110,7 +110,7 @@ async fn a_quiet_table_with_a_short_max_delay_does_not_wait_for_the_usual_one() 
     });
     let _app = site.start(topology).await;
     site.write("payments", [(card(0), 7, now())]);
-    assert!(within(PATIENCE, || site.output() == [7]).await);
+    assert!(within(TIMEOUT, || site.output() == [7]).await);
 }
 
 #[tokio::test]
@@ -125,7 +125,7 @@ async fn the_log_says_once_which_quiet_source_delays_results_and_what_its_produc
         site.write("payments", [(card(0), 1, now())]);
         !site.log("a quiet source").is_empty()
     };
-    assert!(within(PATIENCE, is_logged).await);
+    assert!(within(TIMEOUT, is_logged).await);
     let lines = site.log("a quiet source");
     assert!(
         lines.len() == 1 && lines[0].contains("customers-0") && lines[0].contains("allows `.max_delay("),
