@@ -142,7 +142,7 @@ impl KafkaStreams {
     ///
     /// With librdkafka, an unreadable partition is detected up to about 12 s later. A standby replica is not reported
     /// if its changelog has no leader when the replica opens. A task whose committed offsets are held by a hanging
-    /// transaction is reported under one of its source partitions. The log repeats a stall every 10 s.
+    /// transaction is reported under one of its source partitions. The log repeats a stall once a minute.
     pub fn stall(&self) -> Option<Stall> {
         self.handle.stall()
     }

@@ -243,11 +243,11 @@ async fn disorder_in_many_partitions_gets_one_warning_and_another_only_if_it_gro
     env.close(app).await.unwrap();
     let lines = lines_with("sort_within");
     assert!(
-        lines.len() == 2 && lines[0].contains(" WARN ") && lines[0].contains("millis(3500)"),
+        lines.len() == 2 && lines[0].contains(" WARN ") && lines[0].contains("millis(5300)"),
         "{lines:#?}"
     );
     assert!(
-        lines[1].contains("seconds(12)") && lines[1].contains("count=240 "),
+        lines[1].contains("seconds(18)") && lines[1].contains("count=240 "),
         "{lines:#?}"
     );
 }

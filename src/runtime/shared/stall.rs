@@ -262,6 +262,7 @@ mod tests {
             wait.task = "1_0".into();
             wait.topic = "t".into();
             wait.writer = Some("0_3".into());
+            wait.awaited = crate::task::order::Awaited::Task;
             wait.records = 7;
             wait.lasting = Duration::from_secs(seconds);
             wait

@@ -75,17 +75,29 @@ const RECORDED_SEEDS: [u64; 14] = [
     4_329_327_036_928,
 ];
 
-/// The first seeds of each mode and `RECORDED_EXACT_SEEDS` choose among this many exact operators.
+/// The first seeds of each mode choose among this many exact operators.
 const RECORDED_EXACT_OPERATORS: usize = 12;
-const RECORDED_EXACT_SEEDS: [u64; 8] = [
-    4_269_197_493_618,
-    4_329_327_040_544,
-    4_329_327_045_619,
-    4_269_197_493_909,
-    4_269_197_493_964,
-    4_277_787_430_488,
-    4_329_327_049_860,
-    4_329_327_050_086,
+/// Further seeds that tests depend on, each with the number of exact operators among which it chooses.
+const RECORDED_EXACT_SEEDS: [(u64, usize); 19] = [
+    (4_269_197_493_618, 12),
+    (4_269_197_493_909, 12),
+    (4_269_197_493_964, 12),
+    (4_277_787_430_488, 12),
+    (4_329_327_040_544, 12),
+    (4_329_327_045_619, 12),
+    (4_329_327_049_860, 12),
+    (4_329_327_050_086, 12),
+    (4_269_197_492_457, 13),
+    (4_269_197_494_671, 13),
+    (4_269_197_494_972, 13),
+    (4_269_197_503_281, 13),
+    (4_269_197_512_336, 13),
+    (4_269_197_512_477, 13),
+    (4_269_197_517_231, 13),
+    (4_294_967_298_374, 13),
+    (4_329_327_038_234, 13),
+    (4_329_327_055_462, 13),
+    (4_329_327_058_538, 13),
 ];
 
 /// The simulator events that must occur in a large batch of seeds of any mode. Session expiry is not listed, because
@@ -297,8 +309,9 @@ impl Combination {
         // Neighbouring seeds would start with correlated random numbers, so scramble the seed.
         let mut draw = SeedRng::new(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15).rotate_left(29));
         draw.recorded_operators = mode.recorded_operators(seed);
-        let is_recorded = seed - mode.first_seed() < RECORDED_PER_MODE || RECORDED_EXACT_SEEDS.contains(&seed);
-        draw.recorded_exact_operators = is_recorded.then_some(RECORDED_EXACT_OPERATORS);
+        let listed = RECORDED_EXACT_SEEDS.iter().find(|(recorded, _)| *recorded == seed);
+        let first = (seed - mode.first_seed() < RECORDED_PER_MODE).then_some(RECORDED_EXACT_OPERATORS);
+        draw.recorded_exact_operators = listed.map(|(_, count)| *count).or(first);
         let mut follower = None;
         let (mut plan, mut results) = match mode {
             Mode::History => warm_start::plan(&mut draw),
@@ -330,7 +343,7 @@ impl Combination {
             plan.draw_omissions(seed);
         }
         if matches!(mode, Mode::Exact | Mode::Versions | Mode::Sorted)
-            && !is_recorded
+            && draw.recorded_exact_operators.is_none()
             && !RECORDED_SEEDS.contains(&seed)
         {
             draw_timings(seed, &mut draw, (&mut plan, &mut results), follower.as_mut());
