@@ -20,7 +20,7 @@ use crate::{
     dead_letters::scan::OffsetRanges,
     escape::{self, escape},
     failure::{Exit, Failure, Result},
-    moment::{Begin, format_time, parse_begin},
+    moment::{Begin, format_time, parse_begin, parse_time_ms},
     terminal::Terminal,
 };
 
@@ -34,6 +34,9 @@ pub(crate) struct Read {
     /// Where to start: earliest, latest, a time (2026-01-31T12:00:00Z) or a duration before now (2h).
     #[arg(long, value_name = "WHERE", default_value = "earliest", value_parser = parse_begin)]
     from: Begin,
+    /// Only records with a timestamp before this time (2026-02-01T00:00:00Z) or duration before now (1h).
+    #[arg(long, value_name = "WHEN", value_parser = parse_time_ms, conflicts_with = "follow")]
+    until: Option<i64>,
     /// Wait for further records until interrupted.
     #[arg(long)]
     follow: bool,
@@ -126,6 +129,10 @@ impl Read {
         let Some(record) = internal::original(&self.topic, *record) else {
             return Ok(None);
         };
+        // Timestamps need not increase, so a later record does not end the search.
+        if self.until.is_some_and(|until| record.timestamp >= until) {
+            return Ok(None);
+        }
         let headers = Headers::new();
         record.headers.read_into(&headers);
         let locate = |failure: Failure| failure.during(&format!("partition {partition}, offset {}", record.offset));

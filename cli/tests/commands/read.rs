@@ -50,6 +50,8 @@ fn options_select_records_and_formats() {
         read(&cluster, &["t", "--from", "1970-01-01T00:00:01Z"], "offset"),
         json!([1, 2])
     );
+    let until = ["t", "--until", "1970-01-01T00:00:02Z"];
+    assert_eq!(read(&cluster, &until, "offset"), json!([0, 1]));
     assert_eq!(read(&cluster, &["t", "--from", "latest"], "offset"), json!([]));
     assert!(!succeed(&cluster, &["read", "t", "--value-format", "text"]).contains('\x1b'));
     let failure = fail(&cluster, &["read", "t", "--value-format", "i64"]);
