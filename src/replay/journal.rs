@@ -23,6 +23,7 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 ///
 /// - Rows keep their headers, so the topology needs the reply topics of the live service.
 /// - Rejected requests are absent, and `Consumed::correct` does not apply.
+/// - If the application has processed records without a journal, an exact topology needs `Risk::MissingHistory`.
 /// - Global tables need another input.
 /// - The journal is sorted before processing begins, so the temporary directory needs room for it.
 /// - The only ACL that it needs is `READ` on the journal.
@@ -50,6 +51,7 @@ pub struct JournalInput {
     fetched: VecDeque<Fetched>,
     /// The partition and the journal offset of the last row.
     last: (i32, i64),
+    refuses_gaps: bool,
 }
 millstream_dsl::internal::opaque_debug!(JournalInput { topic });
 
@@ -85,6 +87,7 @@ impl JournalInput {
             unread: Vec::new(),
             fetched: VecDeque::new(),
             last: (0, 0),
+            refuses_gaps: false,
         };
         input.scan.throttling = cluster.throttling();
         input.restart()?;
@@ -107,7 +110,7 @@ impl JournalInput {
         let (topic, fetched) = (self.topic.as_str(), &mut self.fetched);
         let is_complete = self.scan.read(&mut self.unread, TIMEOUT, |partition, batch| {
             for stored in batch.records() {
-                fetched.extend(Fetched::read(partition, stored)?);
+                fetched.extend(Fetched::read(partition, stored, self.refuses_gaps)?);
             }
             Ok::<_, Error>(fetched.is_empty())
         })?;
@@ -125,16 +128,19 @@ impl JournalInput {
 
 impl Fetched {
     /// Returns `None` for an entry that the topology has not processed.
-    fn read(journal: &TopicPartition, stored: RawRecord<'_>) -> Result<Option<Self>> {
+    fn read(journal: &TopicPartition, stored: RawRecord<'_>, refuses_gaps: bool) -> Result<Option<Self>> {
         let Entry { kind, clock, record } = Entry::require(journal, stored)?;
         let (topic, partition) = (&*journal.topic, journal.partition);
         if kind == EntryKind::Gap {
-            let end = record.offset;
-            tracing::warn!(
-                topic,
-                partition,
-                "the replay lacks records below source offset {end}, which were processed without a journal"
+            let message = format!(
+                "the replay lacks records below source offset {}, which were processed without a journal",
+                record.offset
             );
+            if refuses_gaps {
+                let advice = "replay an export of the source topic, or add `builder.accept(Risk::MissingHistory);`";
+                return Err(invalid(message, advice).at(topic, partition));
+            }
+            tracing::warn!(topic, partition, "{message}");
         }
         Ok(matches!(kind, EntryKind::Record | EntryKind::History).then(|| Self {
             record: SourceRecord::copy_of(partition, &record),
@@ -147,6 +153,10 @@ impl Fetched {
 impl Input for JournalInput {
     type Key = Vec<u8>;
     type Value = Vec<u8>;
+
+    fn refuse_gaps(&mut self, refuses: bool) {
+        self.refuses_gaps = refuses;
+    }
 
     fn next_row(&mut self) -> std::result::Result<Option<Row<Vec<u8>, Vec<u8>>>, InputError> {
         if self.fetched.is_empty() {

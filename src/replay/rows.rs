@@ -68,6 +68,10 @@ pub trait Input: Send + 'static {
     /// The type of the values.
     type Value: 'static;
 
+    /// Tells the input whether the topology rejects missing history.
+    #[doc(hidden)]
+    fn refuse_gaps(&mut self, _refuses: bool) {}
+
     /// Returns the next row, or `None` at the end.
     ///
     /// # Errors

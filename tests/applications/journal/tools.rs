@@ -38,6 +38,30 @@ async fn a_replay_of_the_journal_equals_the_live_output() {
 }
 
 #[tokio::test]
+async fn a_replay_of_a_journal_with_a_gap_needs_consent() {
+    let summing = |accepts_gap: bool| {
+        exact(|builder| {
+            if accepts_gap {
+                builder.accept(Risk::MissingHistory);
+            }
+            let cards = builder.stream::<String, i64>("payments").group_by_key();
+            cards
+                .reduce_with(|sum, cents| sum + cents, "sums")
+                .to_stream()
+                .to("decisions");
+        })
+    };
+    let site = Site::new(2);
+    site.write("payments", [("a", 1, ago(HOUR))]);
+    drain(site.up(site.plain("v1"), summing(false)).await).await;
+    site.write("payments", [("a", 20, ago(MINUTE))]);
+    drain(site.up(site.first(), summing(false)).await).await;
+    let error = replay(&site, &summing(false)).unwrap_err().to_string();
+    assert_says(&error, "lacks records below source offset 1");
+    assert_eq!(replay(&site, &summing(true)).unwrap(), [("a".to_owned(), 20)]);
+}
+
+#[tokio::test]
 async fn a_replay_includes_the_history_and_locates_a_failed_record() {
     let site = Site::new(2);
     assert_says(
