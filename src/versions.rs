@@ -56,7 +56,7 @@ pub struct Promoted {
     /// The clock times whose results may be repeated or missing, if there are any. That takes [`Promotion::force`] or
     /// [`Promotion::accept_doubt`].
     pub in_doubt: Option<RangeInclusive<i64>>,
-    /// A sentence for each reason why an output is in doubt, incomplete or unchecked. The wording can change.
+    /// A sentence for each reason why an output is in doubt or incomplete. The wording can change.
     pub caveats: Vec<String>,
 }
 
@@ -79,7 +79,7 @@ impl Promotion {
     }
 
     /// Promotes the follower even if results near the switch may be repeated or missing: the versions hold them in different
-    /// ways, have different pending timers, or take the event time from different places.
+    /// ways, have different pending timers, take the event time from different places, or cannot be compared.
     pub fn accept_doubt(mut self) -> Self {
         self.0.accepts_doubt = true;
         self

@@ -33,7 +33,7 @@ pub struct Finding {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Verdict {
-    /// Nothing is known to be wrong, but nothing could be compared. This needs no consent.
+    /// The results are in doubt at any time, because the versions could not be compared.
     Unchecked,
     /// Results that are due within this many milliseconds of the switch may be repeated or missing.
     InDoubt(i64),
@@ -85,8 +85,7 @@ pub struct TableCut {
 impl fmt::Display for Finding {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let verdict = match self.verdict {
-            Verdict::Unchecked => "unchecked",
-            Verdict::InDoubt(_) => "in doubt",
+            Verdict::Unchecked | Verdict::InDoubt(_) => "in doubt",
             Verdict::Incomplete => "incomplete",
         };
         match &*self.output {
@@ -201,7 +200,7 @@ impl Plan {
         for finding in &self.findings {
             advice.push(match finding.verdict {
                 Verdict::Incomplete if !switch.accepts_incomplete => "accept incomplete state (--accept-incomplete)",
-                Verdict::InDoubt(_) if !switch.accepts_doubt && switch.force.is_none() => {
+                Verdict::Unchecked | Verdict::InDoubt(_) if !switch.accepts_doubt && switch.force.is_none() => {
                     "accept results in doubt (--accept-doubt)"
                 }
                 _ => continue,

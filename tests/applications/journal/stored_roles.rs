@@ -52,8 +52,12 @@ async fn versions_of_the_earlier_release_lose_no_row_that_their_output_topic_lac
         (site.cluster.create_topic("v1-millstream-rows-decisions", 2, &compacted)).unwrap();
         rewrite(&site, as_released);
         for id in &["v2", "v1"][usize::from(has_been_replaced)..] {
-            let promoted = site.try_promote(Promotion::of(*id)).await.unwrap();
-            assert_says(&promoted.caveats[0], "unchecked: an earlier release");
+            assert_says(
+                &site.try_promote(Promotion::of(*id)).await.unwrap_err(),
+                "--accept-doubt",
+            );
+            let promoted = site.try_promote(Promotion::of(*id).accept_doubt()).await.unwrap();
+            assert_says(&promoted.caveats[0], "in doubt: an earlier release");
         }
         drain(old).await;
         site.write("payments", [("a", 1, now_ms())]);

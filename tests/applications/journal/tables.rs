@@ -408,8 +408,9 @@ async fn a_table_that_a_follower_does_not_compute_is_named_and_rejects_an_erasur
     let rejection = site.try_promote(Promotion::of("v2")).await.unwrap_err();
     assert_says(&rejection, "table is incomplete: a follower does not compute its rows");
     let _same = site.up(site.follower("v3", "v1"), calling(false)).await;
-    let promoted = site.try_promote(Promotion::of("v3")).await.unwrap();
-    assert_says(&promoted.caveats[0], "table is unchecked");
+    let rejection = site.try_promote(Promotion::of("v3")).await.unwrap_err();
+    assert_says(&rejection, "table is in doubt: a follower does not compute its rows");
+    site.try_promote(Promotion::of("v3").accept_doubt()).await.unwrap();
     assert_eq!(site.table(), rows([("a", 3)]));
 }
 
@@ -455,6 +456,6 @@ async fn an_erasure_reaches_the_partition_that_a_key_had_before_the_table_grew()
     site.promote("v2").await;
     assert_eq!(placed_rows(&site), []);
     let _without = site.up(site.v(3), summing(true, "decisions")).await;
-    let promoted = site.try_promote(Promotion::of("v3")).await.unwrap();
-    assert_says(&promoted.caveats[0], "table is unchecked: it is no table of v3");
+    let rejection = site.try_promote(Promotion::of("v3")).await.unwrap_err();
+    assert_says(&rejection, "table is in doubt: it is no table of v3");
 }
