@@ -88,6 +88,13 @@ pub enum ProcessingGuarantee {
 ///   where those are needed. `TABLE` is the nearest store upstream. Further ones are numbered, so name them with
 ///   `Materialized::operator` before you reorder them.
 ///
+/// # Generated names
+///
+/// The manifest identifies a store or repartition topic with a generated name by its source topics and the fixed output
+/// topics downstream. If several of one kind have the same topics, their order decides, and adding or removing one of them
+/// is rejected. A store whose name the program gives is not checked. A manifest of release 8dcc7d3c or earlier has only the
+/// sources of stores, and no encodings.
+///
 /// # Groups
 ///
 /// A streams group accepts only the topology that it was created with. A changed one waits up to `startup_timeout` for

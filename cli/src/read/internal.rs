@@ -5,6 +5,7 @@
 use millstream::{
     dsl::engine::RawRecord,
     internal::{
+        dsl::manifest,
         is_marker,
         state::TaskDatabase,
         unstamped,
@@ -14,15 +15,12 @@ use millstream::{
 use serde_json::{Value, json};
 
 use super::decode::{as_text, guess_value};
-use crate::{
-    failure::Result,
-    internal_topics::{is_changelog, is_subscription},
-};
+use crate::{failure::Result, internal_topics::is_changelog};
 
 type Decode<'a> = &'a dyn Fn(&[u8]) -> Result<Value>;
 
 fn is_repartition(topic: &str) -> bool {
-    topic.ends_with("-repartition") || is_subscription(topic)
+    topic.ends_with("-repartition") || manifest::is_subscription(topic)
 }
 
 /// Returns whether a record carries internal progress or clocks instead of application data.
@@ -70,7 +68,7 @@ pub(super) fn value(topic: &str, bytes: Option<&[u8]>, decode: Decode<'_>) -> Re
     };
     let unwrapped = match topic {
         _ if !is_repartition(topic) => None,
-        _ if !is_subscription(topic) => table_change(bytes, decode),
+        _ if !manifest::is_subscription(topic) => table_change(bytes, decode),
         _ if topic.to_lowercase().contains("-subscription-response-") => response(bytes, decode),
         _ => subscription(bytes),
     };

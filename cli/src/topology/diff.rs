@@ -4,9 +4,11 @@
 //! upstream of them (see `shape.rs`).
 use std::collections::BTreeMap;
 
+use millstream::internal::dsl::manifest::{keep_names_call, without_numbers};
+
 use super::{
     parse::{Operators, TIMER_INDEX, TTL_INDEX},
-    shape::{Shape, hash, is_repartition, shapes, strip_generated_numbers},
+    shape::{Shape, hash, is_repartition, shapes},
 };
 
 type Shapes = BTreeMap<String, Shape>;
@@ -49,6 +51,14 @@ impl Diff {
         }
     }
 
+    /// Returns the call that keeps the renamed stores and topics, as far as their names are generated.
+    pub(super) fn keep_names(&self) -> Option<String> {
+        let renamed = self.stores.renamed.iter().chain(&self.repartition_topics.renamed);
+        let generated = renamed.filter(|(_, new)| without_numbers(new).is_some());
+        let pairs = Vec::from_iter(generated.map(|(old, new)| (&**new, &**old)));
+        (!pairs.is_empty()).then(|| keep_names_call(pairs))
+    }
+
     pub(super) fn loses_state(&self) -> bool {
         !self.stores.lost.is_empty() || !self.stores.renamed.is_empty()
     }
@@ -77,9 +87,13 @@ fn shapes_from_users<'a>(users: impl Iterator<Item = (&'a String, Shape)>) -> Sh
     for (name, shape) in users {
         shapes.entry(name.clone()).or_default().push(shape);
     }
-    let combine_shapes = |mut shapes: Vec<Shape>| {
-        shapes.sort_unstable();
-        let all = |part: fn(&Shape) -> u64| hash(shapes.iter().map(part).collect::<Vec<_>>());
+    let combine_shapes = |shapes: Vec<Shape>| {
+        // Each part is sorted alone, so that a change to one of them cannot reorder the others.
+        let all = |part: fn(&Shape) -> u64| {
+            let mut parts = Vec::from_iter(shapes.iter().map(part));
+            parts.sort_unstable();
+            hash(parts)
+        };
         Shape {
             exact: all(|shape| shape.exact),
             structure: all(|shape| shape.structure),
@@ -130,7 +144,7 @@ fn changes(old: &Shapes, new: &Shapes) -> Changes {
         });
     };
     // An explicit name always identifies the same resource.
-    pair(&|(a, _), (b, _)| a == b && strip_generated_numbers(a).is_none());
+    pair(&|(a, _), (b, _)| a == b && without_numbers(a).is_none());
     pair(&|(a, before), (b, after)| a == b && before.exact == after.exact);
     pair(&|(_, before), (_, after)| before.exact == after.exact);
     pair(&|(a, before), (b, after)| a == b && before.origin == after.origin);

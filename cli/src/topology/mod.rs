@@ -6,7 +6,7 @@ mod shape;
 
 use std::{fs, path::Path};
 
-use millstream::internal::dsl::manifest::{Manifest, Verdict, compare};
+use millstream::internal::dsl::manifest::{Manifest, Shift, Verdict, compare};
 
 use self::{diff::Diff, parse::Operators};
 use crate::{
@@ -20,17 +20,22 @@ pub(crate) fn run(command: &Topology, terminal: &mut Terminal<'_>) -> Result<Exi
     let ((old, old_manifest), (new, new_manifest)) = (read(old)?, read(new)?);
     let diff = Diff::between(&old, &new);
     let lacks_manifest = old_manifest.is_some() != new_manifest.is_some();
-    let changes = old_manifest.zip(new_manifest).map(|(old, new)| compare(&old, &new));
+    let manifests = old_manifest.as_ref().zip(new_manifest.as_ref());
+    let changes = manifests.map(|(old, new)| compare(old, new));
+    let call = manifests.map_or_else(|| diff.keep_names(), |(old, new)| Shift::between(old, new).call());
     let changes = changes.as_deref();
     terminal.print(
-        || match changes {
-            Some(changes) => report::verdicts(&diff, changes),
-            None if lacks_manifest => {
-                report::text(&diff) + "\nsettings were not compared: only one file is a manifest\n"
-            }
-            None => report::text(&diff),
+        || {
+            let text = match changes {
+                Some(changes) => report::verdicts(&diff, changes),
+                None if lacks_manifest => {
+                    report::text(&diff) + "\nsettings were not compared: only one file is a manifest\n"
+                }
+                None => report::text(&diff),
+            };
+            text + &call.as_deref().map(report::shift).unwrap_or_default()
         },
-        || report::json(&diff, changes),
+        || report::json(&diff, changes, call.as_deref()),
     )?;
     let is_unsafe = changes.map_or(diff.loses_state(), |changes| {
         let is_rejected = changes

@@ -1,5 +1,5 @@
 //! Reports the differences between two topologies and the action that each requires.
-use millstream::internal::dsl::manifest::{Change, HELD_RECORDS, Verdict};
+use millstream::internal::dsl::manifest::{Change, HELD_RECORDS, Verdict, without_numbers};
 use serde_json::{Value, json};
 
 use super::diff::{Changes, Diff};
@@ -48,13 +48,21 @@ pub(super) fn verdicts(diff: &Diff, changes: &[Change]) -> String {
     text
 }
 
+pub(super) fn shift(call: &str) -> String {
+    format!(
+        "\ngenerated names have shifted; if these are the same operators, put this before the first source\n  {}\n",
+        escape(call)
+    )
+}
+
 fn describe_renamed_stores(diff: &Diff) -> String {
     let mut text = String::new();
     for (old, new) in &diff.stores.renamed {
-        let (old, new) = (escape(old), escape(new));
-        text += &format!(
-            "  {old}\n    is called {new} now; it is kept if the store gets its old name: Materialized::named(\"{old}\")\n"
-        );
+        let remedy = match without_numbers(new) {
+            Some(_) => "keep_names keeps it",
+            None => "it is kept if the store gets its old name",
+        };
+        text += &format!("  {}\n    is called {} now; {remedy}\n", escape(old), escape(new));
     }
     text
 }
@@ -115,7 +123,7 @@ fn advice(diff: &Diff) -> String {
     text
 }
 
-pub(super) fn json(diff: &Diff, verdicts: Option<&[Change]>) -> Value {
+pub(super) fn json(diff: &Diff, verdicts: Option<&[Change]>, call: Option<&str>) -> Value {
     let verdict = |change: &Change| {
         let remedy = match &change.verdict {
             Verdict::Rejected { remedy, .. } => Some(remedy),
@@ -136,6 +144,7 @@ pub(super) fn json(diff: &Diff, verdicts: Option<&[Change]>) -> Value {
         "repartition_topics": changes(&diff.repartition_topics),
         "state_lost": diff.stores.lost.iter().chain(renamed).collect::<Vec<_>>(),
         "state_mistaken": diff.misread,
+        "keep_names": call,
     });
     if let Some(verdicts) = verdicts {
         report["verdicts"] = verdicts.iter().map(verdict).collect();

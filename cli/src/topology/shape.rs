@@ -4,6 +4,8 @@ use std::{
     hash::{DefaultHasher, Hash, Hasher},
 };
 
+use millstream::internal::dsl::manifest::without_numbers;
+
 use super::parse::{Operator, Operators};
 
 /// Three hashes that identify an operator across versions of a topology. All ignore the numbers in generated names.
@@ -19,25 +21,6 @@ pub(super) struct Shape {
 
 /// The number of upstream steps that are hashed.
 const MAX_UPSTREAM_STEPS: usize = 32;
-const GENERATED_NUMBER_DIGITS: usize = 10;
-
-/// Returns a generated name without its numbers, or `None` for an explicit name.
-pub(super) fn strip_generated_numbers(name: &str) -> Option<String> {
-    let mut kind = String::new();
-    let mut rest = name;
-    while let Some(at) = rest.find(|c: char| c.is_ascii_digit()) {
-        let (text, digits) = rest.split_at(at);
-        let length = digits.bytes().take_while(u8::is_ascii_digit).count();
-        let (number, after_number) = digits.split_at(length);
-        kind += text;
-        if length != GENERATED_NUMBER_DIGITS {
-            kind += number;
-        }
-        rest = after_number;
-    }
-    kind += rest;
-    (kind.len() < name.len()).then_some(kind)
-}
 
 pub(super) fn is_repartition(topic: &str) -> bool {
     topic.ends_with("-repartition")
@@ -58,7 +41,7 @@ pub(super) fn shapes(operators: &Operators) -> BTreeMap<String, Shape> {
         let topics: Vec<&String> = operator.topics.iter().filter(|topic| !is_repartition(topic)).collect();
         hash((topics, operator.stores.len(), operator.is_sink))
     };
-    let kind = |name: &str| strip_generated_numbers(name).unwrap_or_else(|| name.to_owned());
+    let kind = |name: &str| without_numbers(name).unwrap_or_else(|| name.to_owned());
     let exact = with_upstream(
         &upstream,
         operators
@@ -137,20 +120,4 @@ fn parents<'a>(operators: &'a Operators, operator: &'a Operator) -> Vec<&'a str>
         }
     }
     parents
-}
-
-#[cfg(test)]
-mod tests {
-    use super::strip_generated_numbers;
-
-    #[test]
-    fn only_generated_numbers_are_stripped() {
-        let kind = |name| strip_generated_numbers(name);
-        assert_eq!(kind("KSTREAM-MAP-0000000003").as_deref(), Some("KSTREAM-MAP-"));
-        assert_eq!(
-            kind("KSTREAM-X-0000000003-repartition").as_deref(),
-            Some("KSTREAM-X--repartition")
-        );
-        assert_eq!(kind("totals-2026"), None);
-    }
 }

@@ -158,7 +158,7 @@ fn upstream_operator_renames_store_unless_it_is_named() {
     };
     let (outcome, text) = diff(&describe(count_words), &describe(filtered));
     assert_eq!(outcome, Ok(Exit::StateLost), "{text}");
-    let advice = format!("Materialized::named(\"{OLD_NAME}\")");
+    let advice = format!("builder.keep_names([(\"KSTREAM-AGGREGATE-STATE-STORE-0000000002\", \"{OLD_NAME}\")]);");
     assert!(text.contains(&advice) && text.contains("KSTREAM-FILTER-"), "{text}");
 
     let with_old_store_name = |builder: &StreamsBuilder| {
@@ -173,6 +173,26 @@ fn upstream_operator_renames_store_unless_it_is_named() {
     };
     let (outcome, text) = diff(&describe(count_words), &describe(with_old_store_name));
     assert_eq!(outcome, Ok(Exit::Done), "{text}");
+}
+
+/// The users of a joined store are compared as a set, whichever of them has changed.
+#[test]
+fn another_stateless_operator_changes_no_store() {
+    for topic in ["a", "b", "c", "d", "e", "f", "g", "h"] {
+        let joined = |is_filter: bool| {
+            describe(move |builder| {
+                let words = builder.stream::<String, String>(topic);
+                let words = match is_filter {
+                    true => words.filter(|_, _| true),
+                    false => words.map_values(Clone::clone),
+                };
+                let names = builder.table::<String, String>("names");
+                words.join(&names, |word, _| word.clone()).to("out");
+            })
+        };
+        let (outcome, text) = diff(&joined(true), &joined(false));
+        assert_eq!(outcome, Ok(Exit::Done), "{text}");
+    }
 }
 
 #[test]

@@ -83,6 +83,7 @@ impl<K: 'static, V: 'static> GraceBuffer<K, V> {
             value: None,
         };
         let store = StoreBuilder::persistent(self.store.clone(), StoreKind::RecordBuffer, settings);
+        let store = store.with_encodings(&self.key, &self.value);
         writer.add_store(store.with_keys(keys), std::slice::from_ref(join));
         for table in tables {
             let kind = writer.stores.iter().find(|s| s.spec.name == *table);

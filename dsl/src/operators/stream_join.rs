@@ -99,6 +99,38 @@ impl<K: 'static, V: 'static> KStream<K, V> {
             StreamJoined::new(),
         )
     }
+    /// Like [`join_stream`](Self::join_stream), with options and a function that receives the key.
+    ///
+    /// ```
+    /// # use millstream_dsl::internal::millstream;
+    /// use millstream::prelude::*;
+    /// let builder = StreamsBuilder::exact();
+    /// let (left, right) = (builder.stream::<String, i64>("left"), builder.stream::<String, i64>("right"));
+    /// let windows = JoinWindows::of(seconds(1)).grace(seconds(0));
+    /// let joined = StreamJoined::new().store_named("sums");
+    /// left.join_stream_with(&right, |_, l, r| l + r, windows, joined).to("out");
+    /// let driver = TopologyTestDriver::new(&builder.build()?)?;
+    /// driver.pipe_at("left", "a".to_owned(), 6i64, 0)?;
+    /// driver.pipe_at("right", "a".to_owned(), 2i64, 5)?;
+    /// assert_eq!(driver.read::<String, i64>("out")?, [("a".to_owned(), 8)]);
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    #[must_use]
+    #[track_caller]
+    pub fn join_stream_with<VO: 'static, VR: 'static>(
+        &self,
+        other: &KStream<K, VO>,
+        joiner: impl Fn(&K, &V, &VO) -> VR + Send + Sync + 'static,
+        windows: JoinWindows,
+        joined: impl Into<StreamJoined<K, V, VO>>,
+    ) -> KStream<K, VR> {
+        self.try_join_stream_with(
+            other,
+            move |k, l, r| Ok::<_, BoxError>(joiner(k, l, r)),
+            windows,
+            joined,
+        )
+    }
     /// Like [`join_stream`](Self::join_stream), with options and a fallible function that receives the key.
     ///
     /// ```
@@ -169,6 +201,38 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     ) -> KStream<K, VR> {
         let joiner = move |_: &K, l: &V, r: Option<&VO>| Ok::<_, BoxError>(joiner(l, r));
         self.try_left_join_stream_with(other, joiner, windows, StreamJoined::new())
+    }
+    /// Like [`left_join_stream`](Self::left_join_stream), with options and a function that receives the key.
+    ///
+    /// ```
+    /// # use millstream_dsl::internal::millstream;
+    /// use millstream::prelude::*;
+    /// let builder = StreamsBuilder::exact();
+    /// let (left, right) = (builder.stream::<String, i64>("left"), builder.stream::<String, i64>("right"));
+    /// let windows = JoinWindows::of(seconds(1)).grace(seconds(0));
+    /// let joined = StreamJoined::new().store_named("sums");
+    /// left.left_join_stream_with(&right, |_, l, r| l + r.unwrap_or(&0), windows, joined).to("out");
+    /// let driver = TopologyTestDriver::new(&builder.build()?)?;
+    /// driver.pipe_at("left", "a".to_owned(), 6i64, 0)?;
+    /// driver.pipe_at("right", "a".to_owned(), 2i64, 5)?;
+    /// assert_eq!(driver.read::<String, i64>("out")?, [("a".to_owned(), 8)]);
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    #[must_use]
+    #[track_caller]
+    pub fn left_join_stream_with<VO: 'static, VR: 'static>(
+        &self,
+        other: &KStream<K, VO>,
+        joiner: impl Fn(&K, &V, Option<&VO>) -> VR + Send + Sync + 'static,
+        windows: JoinWindows,
+        joined: impl Into<StreamJoined<K, V, VO>>,
+    ) -> KStream<K, VR> {
+        self.try_left_join_stream_with(
+            other,
+            move |k, l, r| Ok::<_, BoxError>(joiner(k, l, r)),
+            windows,
+            joined,
+        )
     }
     /// Like [`left_join_stream`](Self::left_join_stream), with options and a fallible function that receives the key.
     ///
@@ -241,6 +305,38 @@ impl<K: 'static, V: 'static> KStream<K, V> {
     ) -> KStream<K, VR> {
         let joiner = move |_: &K, l: Option<&V>, r: Option<&VO>| Ok::<_, BoxError>(joiner(l, r));
         self.try_outer_join_stream_with(other, joiner, windows, StreamJoined::new())
+    }
+    /// Like [`outer_join_stream`](Self::outer_join_stream), with options and a function that receives the key.
+    ///
+    /// ```
+    /// # use millstream_dsl::internal::millstream;
+    /// use millstream::prelude::*;
+    /// let builder = StreamsBuilder::exact();
+    /// let (left, right) = (builder.stream::<String, i64>("left"), builder.stream::<String, i64>("right"));
+    /// let windows = JoinWindows::of(seconds(1)).grace(seconds(0));
+    /// let joined = StreamJoined::new().store_named("sums");
+    /// left.outer_join_stream_with(&right, |_, l, r| l.unwrap_or(&0) + r.unwrap_or(&0), windows, joined).to("out");
+    /// let driver = TopologyTestDriver::new(&builder.build()?)?;
+    /// driver.pipe_at("left", "a".to_owned(), 6i64, 0)?;
+    /// driver.pipe_at("right", "a".to_owned(), 2i64, 5)?;
+    /// assert_eq!(driver.read::<String, i64>("out")?, [("a".to_owned(), 8)]);
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    #[must_use]
+    #[track_caller]
+    pub fn outer_join_stream_with<VO: 'static, VR: 'static>(
+        &self,
+        other: &KStream<K, VO>,
+        joiner: impl Fn(&K, Option<&V>, Option<&VO>) -> VR + Send + Sync + 'static,
+        windows: JoinWindows,
+        joined: impl Into<StreamJoined<K, V, VO>>,
+    ) -> KStream<K, VR> {
+        self.try_outer_join_stream_with(
+            other,
+            move |k, l, r| Ok::<_, BoxError>(joiner(k, l, r)),
+            windows,
+            joined,
+        )
     }
     /// Like [`outer_join_stream`](Self::outer_join_stream), with options and a fallible function that receives the key.
     ///
@@ -434,6 +530,7 @@ impl<K: 'static, V: 'static> KStream<K, V> {
         };
         let this_windowed = builder.suffixed(given, "-this-windowed", "KSTREAM-WINDOWED-");
         let other_windowed = builder.suffixed(given, "-other-windowed", "KSTREAM-WINDOWED-");
+        let index = builder.counter;
         let this_generated = builder.new_processor_name(this_prefix);
         let other_generated = builder.new_processor_name(other_prefix);
         let operator = |suffix: &str, generated: &Arc<str>| -> Arc<str> {
@@ -446,16 +543,14 @@ impl<K: 'static, V: 'static> KStream<K, V> {
                 .map_or_else(|| generated.to_owned(), |n| format!("{n}{suffix}"));
             format!("{base}-store").into()
         };
-        let number = this_generated.strip_prefix(this_prefix).unwrap_or_default();
+        let unmatched = builder.name_with_index("KSTREAM-OUTERSHARED-", index);
         Names {
             this_join: operator(this_suffix, &this_generated),
             other_join: operator(other_suffix, &other_generated),
             merge: builder.suffixed(given, "-merge", "KSTREAM-MERGE-"),
             this_store: store(this_suffix, &this_generated),
             other_store: store(other_suffix, &other_generated),
-            unmatched_store: kind
-                .left_outer
-                .then(|| store(shared, &format!("KSTREAM-OUTERSHARED-{number}"))),
+            unmatched_store: kind.left_outer.then(|| store(shared, &unmatched)),
             this_windowed,
             other_windowed,
         }
@@ -522,14 +617,18 @@ impl Stores {
         };
         let (key, value, other_value) = serdes;
         Self {
-            this: make(&names.this_store, &kind, LoggedHeaders::Always).with_serdes(StoreSerdes {
-                key: key.clone(),
-                value: value.clone(),
-            }),
-            other: make(&names.other_store, &kind, LoggedHeaders::Always).with_serdes(StoreSerdes {
-                key: key.clone(),
-                value: other_value.clone(),
-            }),
+            this: make(&names.this_store, &kind, LoggedHeaders::Always)
+                .with_encodings(key, value)
+                .with_serdes(StoreSerdes {
+                    key: key.clone(),
+                    value: value.clone(),
+                }),
+            other: make(&names.other_store, &kind, LoggedHeaders::Always)
+                .with_encodings(key, other_value)
+                .with_serdes(StoreSerdes {
+                    key: key.clone(),
+                    value: other_value.clone(),
+                }),
             waiting: names
                 .unmatched_store
                 .as_ref()

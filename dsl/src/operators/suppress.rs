@@ -388,6 +388,7 @@ impl<K: 'static, V: 'static> KTable<K, V> {
             warn_of_retractions(writer, name, needs_old_values.get());
             let keys = KeyFormat::of(&serdes.key, &serdes.value, Content::Updates);
             let built = store_builder(&store, &rule).with_keys(keys);
+            let built = built.with_encodings(&serdes.key, &serdes.value);
             let factory = suppress_factory(store.clone(), rule.clone(), serdes.clone());
             writer.add_processor(name, parents, declare(store.clone(), &rule), factory);
             writer.add_store(built, std::slice::from_ref(name));

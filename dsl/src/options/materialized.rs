@@ -588,6 +588,7 @@ impl<K: 'static, V: 'static> Materialized<K, V> {
         let keys = KeyFormat::of(&key, &value, Content::Table);
         let mut store = StoreBuilder::new(settings, spec)
             .with_keys(keys)
+            .with_encodings(&key, &value)
             .with_serdes(StoreSerdes { key, value });
         store.default_backend = self.backend.is_none();
         store.default_caching = self.caching.is_none();

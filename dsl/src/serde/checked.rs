@@ -246,6 +246,9 @@ impl<T: 'static> CheckedSerde<T> {
 }
 
 impl<T: 'static> Serde<T> for CheckedSerde<T> {
+    fn encoding(&self) -> Option<String> {
+        self.serde.get()?.encoding()
+    }
     fn serialize(&self, value: &T, out: &mut Vec<u8>) -> Result<(), SerdeError> {
         self.write(Place::StoredValue, value, out)
     }

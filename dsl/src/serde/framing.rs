@@ -120,6 +120,9 @@ pub(crate) fn value_json<T>(serde: &dyn Serde<T>, value: &T) -> Option<String> {
 pub(crate) struct SequenceSerde<T>(pub(crate) SharedSerde<T>);
 
 impl<T> Serde<Vec<T>> for SequenceSerde<T> {
+    fn encoding(&self) -> Option<String> {
+        Some(format!("a list of {}", self.0.encoding()?))
+    }
     fn serialize(&self, values: &Vec<T>, out: &mut Vec<u8>) -> Result<(), SerdeError> {
         values.iter().try_for_each(|value| put_value(&*self.0, value, out))
     }
@@ -140,6 +143,9 @@ impl<T> Serde<Vec<T>> for SequenceSerde<T> {
 pub(crate) struct PairsSerde<A, B>(pub(crate) SharedSerde<A>, pub(crate) SharedSerde<B>);
 
 impl<A, B> Serde<Vec<(A, B)>> for PairsSerde<A, B> {
+    fn encoding(&self) -> Option<String> {
+        Some(format!("a map from {} to {}", self.0.encoding()?, self.1.encoding()?))
+    }
     fn is_internal(&self) -> bool {
         true
     }

@@ -44,6 +44,9 @@ pub fn json<T: Serialize + DeserializeOwned>() -> JsonSerde<T> {
 }
 
 impl<T: Serialize + DeserializeOwned> Serde<T> for JsonSerde<T> {
+    fn encoding(&self) -> Option<String> {
+        Some("JSON".to_owned())
+    }
     fn serialize(&self, value: &T, out: &mut Vec<u8>) -> Result<(), SerdeError> {
         serde_json::to_writer(out, &Strict::<_, REJECT_NON_FINITE>(value))
             .map_err(|error| json_error::serialize_error(&error))

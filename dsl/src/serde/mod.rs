@@ -384,6 +384,11 @@ pub trait Serde<T>: Send + Sync {
     fn is_json(&self) -> bool {
         false
     }
+    /// The name of a built-in encoding. Manifests store it, and a store cannot change from one to another.
+    #[doc(hidden)]
+    fn encoding(&self) -> Option<String> {
+        None
+    }
     /// Which of the checks of an exact topology the serde does not need.
     #[doc(hidden)]
     fn assurance(&self) -> Assurance {
@@ -404,6 +409,9 @@ impl<T, S: Serde<T> + ?Sized> Serde<T> for Arc<S> {
     }
     fn is_json(&self) -> bool {
         (**self).is_json()
+    }
+    fn encoding(&self) -> Option<String> {
+        (**self).encoding()
     }
     fn assurance(&self) -> Assurance {
         (**self).assurance()

@@ -62,6 +62,9 @@ fn deserialize_error(error: &Error) -> SerdeError {
 }
 
 impl<T: Serialize + DeserializeOwned> Serde<T> for MessagePack<T> {
+    fn encoding(&self) -> Option<String> {
+        Some("MessagePack".to_owned())
+    }
     fn serialize(&self, value: &T, out: &mut Vec<u8>) -> Result<(), SerdeError> {
         write(&Strict::<_, 0>(value), out, "MessagePack cannot represent the value")
     }

@@ -26,6 +26,9 @@ impl<T> OptionSerde<T> {
     }
 }
 impl<T> Serde<Option<T>> for OptionSerde<T> {
+    fn encoding(&self) -> Option<String> {
+        self.0.encoding()
+    }
     fn assurance(&self) -> Assurance {
         self.0.assurance()
     }

@@ -9,6 +9,9 @@ macro_rules! number_serde {
         #[derive(Clone, Copy, Debug, Default)]
         pub struct $name;
         impl Serde<$type> for $name {
+            fn encoding(&self) -> Option<String> {
+                Some(stringify!($type).to_owned())
+            }
             fn assurance(&self) -> Assurance {
                 Assurance::$assurance
             }
@@ -57,6 +60,9 @@ number_serde!(/// `f64`, IEEE 754, 8 bytes. Kafka: `DoubleSerializer`.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct StringSerde;
 impl Serde<String> for StringSerde {
+    fn encoding(&self) -> Option<String> {
+        Some("text".to_owned())
+    }
     fn assurance(&self) -> Assurance {
         Assurance::Plain
     }

@@ -9,6 +9,9 @@ pub(super) struct ScalarSerde;
 macro_rules! scalars {
     ($json:expr; $($type:ty => $wire:ty),+) => {$(
         impl Serde<$type> for ScalarSerde {
+            fn encoding(&self) -> Option<String> {
+                Some(stringify!($wire).to_owned())
+            }
             fn assurance(&self) -> Assurance {
                 Assurance::Plain
             }

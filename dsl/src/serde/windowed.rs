@@ -51,6 +51,9 @@ impl<K> TimeWindowedSerde<K> {
     }
 }
 impl<K> Serde<Windowed<K>> for TimeWindowedSerde<K> {
+    fn encoding(&self) -> Option<String> {
+        self.inner.encoding()
+    }
     fn assurance(&self) -> Assurance {
         self.inner.assurance()
     }
@@ -126,6 +129,9 @@ impl<K> SessionWindowedSerde<K> {
     }
 }
 impl<K> Serde<Windowed<K>> for SessionWindowedSerde<K> {
+    fn encoding(&self) -> Option<String> {
+        self.inner.encoding()
+    }
     fn assurance(&self) -> Assurance {
         self.inner.assurance()
     }

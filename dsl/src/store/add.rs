@@ -729,6 +729,7 @@ impl<K: 'static, V: 'static> Store<K, V> {
         let value = builder.resolve_serde(&name, self.value.as_ref(), None);
         store
             .with_keys(KeyFormat::of(&key, &value, self.content))
+            .with_encodings(&key, &value)
             .with_serdes(StoreSerdes { key, value })
     }
 }

@@ -45,11 +45,12 @@ pub(super) struct Collection {
 
 impl Collection {
     pub(super) fn define<K: 'static, V: 'static, C: 'static>(
-        mut store: StoreBuilder,
+        store: StoreBuilder,
         element: StoreSerdes<K, V>,
         field: Option<AnySerdes>,
         value: SharedSerde<C>,
     ) -> StoreBuilder {
+        let mut store = store.with_encodings(&element.key, &value);
         let (key, codec) = (element.key.clone(), element.key.clone());
         let (collection_serdes, element) = (Arc::new(StoreSerdes { key, value }), Arc::new(element));
         store.text = Some(collection_serdes.clone());

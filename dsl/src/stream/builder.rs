@@ -405,6 +405,32 @@ impl StreamsBuilder {
         inner.add(&[Builder::ROOT], name, Step::Other, write);
     }
 
+    /// Keeps the stores and internal topics of an earlier version whose generated names have shifted.
+    ///
+    /// Each entry has the name that a store or topic would get, and the name under which its data is stored. A rejected
+    /// start, a dry run and `millstream topology diff` print the call. Put it before the first source, and keep it in later
+    /// versions until one of them prints another. `build` rejects an entry that has no effect.
+    ///
+    /// ```
+    /// # use millstream_dsl::internal::millstream;
+    /// use millstream::prelude::*;
+    /// let builder = StreamsBuilder::exact();
+    /// builder.keep_names([("KSTREAM-AGGREGATE-STATE-STORE-0000000002", "KSTREAM-AGGREGATE-STATE-STORE-0000000001")]);
+    /// let payments = builder.stream::<String, i64>("payments");
+    /// payments.filter(|_, cents| *cents > 0).group_by_key().count().to_stream().to("counts");
+    /// assert!(builder.build()?.describe().contains("[KSTREAM-AGGREGATE-STATE-STORE-0000000001]"));
+    /// # Ok::<(), BuildError>(())
+    /// ```
+    #[track_caller]
+    pub fn keep_names<'a>(&self, names: impl IntoIterator<Item = (&'a str, &'a str)>) {
+        let mut inner = self.inner.borrow_mut();
+        inner.names_site = crate::topology::CallSite::caller();
+        for (generated, stored) in names {
+            inner.check_name(&stored.into());
+            inner.names.add(generated, stored);
+        }
+    }
+
     /// Makes `build` reject generated names for stores and internal topics. Kafka Streams:
     /// `ensure.explicit.internal.resource.naming`.
     ///

@@ -31,7 +31,7 @@ impl Attempt {
         // One call can need the same serde for a topic and for a store.
         violations.dedup();
         match violations.is_empty() {
-            true => Ok(group::topology(self.writer, self.checked)),
+            true => Ok(group::topology(self.writer, self.checked, builder.names.clone())),
             false => Err(BuildError { violations }),
         }
     }

@@ -18,7 +18,7 @@ pub(super) fn groups(writer: &TopologyWriter) -> Vec<Vec<usize>> {
     groups
 }
 
-pub(super) fn topology(mut writer: TopologyWriter, checked: Checked) -> Topology {
+pub(super) fn topology(mut writer: TopologyWriter, checked: Checked, names: super::kept_names::KeptNames) -> Topology {
     let mut subtopologies = Vec::new();
     let mut globals = Vec::new();
     for (id, members) in (0..).zip(&checked.groups) {
@@ -57,6 +57,7 @@ pub(super) fn topology(mut writer: TopologyWriter, checked: Checked) -> Topology
             fingerprint,
             event_time: writer.event_time,
             sites: writer.sites,
+            names,
             wrapper: writer.wrapper,
         }),
     }

@@ -68,6 +68,8 @@ type Condition = Box<dyn Fn(&[super::Risk]) -> bool>;
 #[derive(Default)]
 pub(crate) struct Builder {
     pub(crate) counter: u32,
+    pub(crate) names: super::kept_names::KeptNames,
+    pub(crate) names_site: CallSite,
     pub(crate) nodes: Vec<GraphNode>,
     violations: Vec<(Violation, CallSite)>,
     /// The violations that depend on a serde, which may be known only in `build`.
@@ -210,6 +212,7 @@ impl Builder {
     /// so a violation that was recorded in a closure is reported at the source line of its operator.
     pub(crate) fn all_violations(&self, sites: &HashMap<Arc<str>, CallSite>) -> Vec<Violation> {
         let mut all = Vec::from_iter(self.violations.iter().cloned().chain(self.serdes.resolve_deferred()));
+        all.extend(self.unused_names());
         if self.event_time.exact {
             all.extend(self.serdes.unclear_options());
         }

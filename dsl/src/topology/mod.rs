@@ -32,6 +32,7 @@ pub(crate) mod java_hash;
 mod java_tree;
 #[allow(missing_docs, reason = "public only in `internal`")]
 pub(crate) mod journal;
+pub(crate) mod kept_names;
 pub(crate) mod keys;
 mod naming;
 pub(crate) mod node;
@@ -140,6 +141,7 @@ pub(crate) struct TopologyData {
     pub(crate) event_time: EventTime,
     /// The call that has added each node, and the one that has created the builder.
     pub(crate) sites: HashMap<Arc<str>, CallSite>,
+    pub(crate) names: kept_names::KeptNames,
     pub(crate) analysis: Analysis,
     /// The sources of the repartition topics that feed only counts.
     pub(crate) counted_sources: Vec<usize>,

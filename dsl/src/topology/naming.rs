@@ -1,7 +1,7 @@
 //! Generates names exactly as Kafka Streams does. To *consume an index* is to advance the builder's name counter.
 use std::sync::Arc;
 
-use super::Builder;
+use super::{Builder, CallSite, Violation, ViolationKind};
 
 impl Builder {
     fn next_index(&mut self) -> u32 {
@@ -11,11 +11,29 @@ impl Builder {
     }
     /// Returns `<prefix><index>`, consuming an index.
     pub(crate) fn new_processor_name(&mut self, prefix: &str) -> Arc<str> {
-        format!("{prefix}{:010}", self.next_index()).into()
+        let index = self.next_index();
+        self.name_with_index(prefix, index)
+    }
+    /// Returns `<prefix><index>`, or the name that `keep_names` has put in its place.
+    pub(crate) fn name_with_index(&mut self, prefix: &str, index: u32) -> Arc<str> {
+        self.names.give(format!("{prefix}{index:010}"))
+    }
+    /// Returns a violation for each entry of `keep_names` that has had no effect.
+    pub(super) fn unused_names(&self) -> impl Iterator<Item = (Violation, CallSite)> {
+        self.names.unused().map(|name| {
+            let message = "keep_names has no effect on this name; call it before the first source, or, if the topology has \
+                changed again, remove the call and take a new one from a dry run";
+            let violation = Violation {
+                kind: ViolationKind::Argument,
+                name: name.clone(),
+                message: message.to_owned(),
+            };
+            (violation, self.names_site)
+        })
     }
     /// Returns `<prefix>STATE-STORE-<index>`, consuming an index.
     pub(crate) fn new_store_name(&mut self, prefix: &str) -> Arc<str> {
-        format!("{prefix}STATE-STORE-{:010}", self.next_index()).into()
+        self.new_processor_name(&format!("{prefix}STATE-STORE-"))
     }
     /// Returns the given name or generates one. As in Java, only a generated name consumes an index.
     #[track_caller]

@@ -3,8 +3,15 @@ use std::{any::Any, sync::Arc};
 
 use millstream_state::{StoreBackend, StoreKind, StoreSpec, internal::LoggedHeaders};
 
-use super::{InternalTopic, StoreSource, manifest::Settings};
-use crate::{ordered::IntoOrdered, serde::RowText, window::DAY_MS};
+use super::{
+    InternalTopic, StoreSource,
+    manifest::{Encodings, Settings},
+};
+use crate::{
+    ordered::IntoOrdered,
+    serde::{RowText, SharedSerde},
+    window::DAY_MS,
+};
 
 /// A task's store and its changelog topic.
 #[derive(Clone, Debug)]
@@ -41,6 +48,8 @@ pub(crate) struct StoreBuilder {
     pub(crate) serdes: Option<Arc<dyn Any + Send + Sync>>,
     /// Converts rows to text for queries.
     pub(crate) text: Option<Arc<dyn RowText>>,
+    /// Finds the encodings of its rows. A serde may be a placeholder until the topology is built.
+    pub(crate) encodings: Option<Arc<dyn Fn() -> Encodings + Send + Sync>>,
     /// The key format, for migrations. `None` if rows are not looked up by key.
     pub(crate) keys: Option<super::keys::KeyFormat>,
     /// The keys within the row keys of an operator whose rows cannot be migrated.
@@ -83,6 +92,7 @@ impl StoreBuilder {
             windows: None,
             serdes: None,
             text: None,
+            encodings: None,
             keys: None,
             embedded_keys: Vec::new(),
             held_key: None,
@@ -114,6 +124,19 @@ impl StoreBuilder {
         let serdes = Arc::new(serdes);
         self.text = Some(serdes.clone());
         self.serdes = Some(serdes);
+        self
+    }
+    #[must_use]
+    pub(crate) fn with_encodings<K: 'static, V: 'static>(
+        mut self,
+        key: &SharedSerde<K>,
+        value: &SharedSerde<V>,
+    ) -> Self {
+        let (key, value) = (key.clone(), value.clone());
+        self.encodings = Some(Arc::new(move || Encodings {
+            key: key.encoding(),
+            value: value.encoding(),
+        }));
         self
     }
     #[must_use]

@@ -13,6 +13,7 @@ use super::{
     TopicKind, TopicRef, TopologyConfig, Violation, ViolationKind,
     analysis::Checked,
     attempt::Attempt,
+    kept_names::without_numbers,
     naming::name_problem,
     node::{Node, NodeKind, is_internal, owned_stores, topics_read},
 };
@@ -147,7 +148,7 @@ impl TopologyWriter {
     pub(super) fn name_with_location(&self, index: usize) -> String {
         let node = &self.nodes[index];
         let mut names = [&node.name].into_iter().chain(owned_stores(&self.nodes, index));
-        let name = names.find(|name| !has_generated_index(name)).unwrap_or(&node.name);
+        let name = names.find(|name| without_numbers(name).is_none()).unwrap_or(&node.name);
         let site = self.sites.get(&node.name).copied().unwrap_or_default();
         site.append_location(name.to_string())
     }
@@ -435,8 +436,8 @@ impl TopologyWriter {
             .map(|topic| topic.name().clone());
         let created_names = stores.map(|s| s.spec.name.clone()).chain(topics);
         // Kafka Streams exempts foreign-key joins: it requires a name for the store, but not for the join.
-        let created_names =
-            created_names.filter(|name| has_generated_index(name) && !name.starts_with("KTABLE-FK-JOIN-SUBSCRIPTION-"));
+        let created_names = created_names
+            .filter(|name| without_numbers(name).is_some() && !name.starts_with("KTABLE-FK-JOIN-SUBSCRIPTION-"));
         let mut generated = self.generated_names.clone();
         for name in created_names {
             if !generated.contains(&name) {
@@ -488,10 +489,4 @@ impl TopologyWriter {
         let checked = Checked::new(&mut self, flows);
         Attempt::new(self, checked)
     }
-}
-
-/// Returns whether the name contains a generated index: a dash followed by ten digits.
-fn has_generated_index(name: &str) -> bool {
-    name.split('-')
-        .any(|part| part.len() == 10 && part.bytes().all(|b| b.is_ascii_digit()))
 }

@@ -37,6 +37,7 @@ pub(super) enum Unknown {
     Histories,
     WholeSince,
     Backlog,
+    InternalTopics,
 }
 
 pub(super) type Known<T = ()> = std::result::Result<T, Unknown>;
@@ -156,6 +157,8 @@ pub(super) struct Facts {
     pub(super) whole_since: Option<WholeSince>,
     /// Why old records of the streams cannot be processed in order.
     pub(super) backlog: Option<Vec<Error>>,
+    /// The existing topics that are named like changelogs and repartition topics of this application.
+    pub(super) internal_topics: Option<BTreeSet<String>>,
 }
 
 impl Facts {

@@ -289,8 +289,10 @@ impl Startup {
     ) -> Error {
         let planner = |cx: Context<'_>| plan::plan(Context { is_dry_run: true, ..cx });
         let plan = self.plan(session, version, planner, |_| true).await;
-        match plan.ok().and_then(|plan| plan.rejection()) {
-            Some(rejection) if rejection.kind() == error.kind() => rejection.and(&error),
+        let Ok(plan) = plan else { return error };
+        match (plan.rejection(), plan.shift_advice()) {
+            (Some(rejection), _) if rejection.kind() == error.kind() => rejection.and(&error),
+            (_, Some(advice)) => error.and(&Error::new(ErrorKind::TopologyChanged, advice)),
             _ => error,
         }
     }

@@ -1,6 +1,7 @@
 //! Under default settings, a program gives the right result, or is refused before any wrong output.
 
 mod backlog;
+mod changes;
 mod clocks;
 mod duplicates;
 mod guarantees;

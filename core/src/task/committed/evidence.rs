@@ -15,13 +15,13 @@ const MINUTE_MS: i64 = 60_000;
 const MAX_WITNESSES: usize = 8;
 const MAX_PER_TASK: usize = 24;
 
-/// Identifies a manifest by the time at which an instance started with it, followed by a hash.
+/// Identifies a manifest by the time at which an instance started with it, followed by a hash of its outline.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ManifestMark(i64);
 
 impl ManifestMark {
     pub fn new(manifest: &Manifest, wall_ms: i64) -> Self {
-        let hash = hash64(&manifest.encode()) >> (u64::BITS - HASH_BITS);
+        let hash = hash64(&manifest.outline().encode()) >> (u64::BITS - HASH_BITS);
         Self((wall_ms << HASH_BITS) | hash.cast_signed())
     }
 

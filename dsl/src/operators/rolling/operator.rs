@@ -95,10 +95,12 @@ impl<V: 'static> Rolling<V> {
         }
         let (plan, extractors) = (Arc::new(self.plan), Arc::<[_]>::from(self.extractors));
         let serde = Arc::new(FeaturesSerde::new(plan.clone()));
-        let mut store = operator_store(plan.name.clone(), plan.settings()).with_serdes(StoreSerdes::<K, Features> {
+        let serdes = StoreSerdes::<K, Features> {
             key: key.clone(),
             value: serde.clone(),
-        });
+        };
+        let store = operator_store(plan.name.clone(), plan.settings());
+        let mut store = store.with_encodings(&serdes.key, &serdes.value).with_serdes(serdes);
         store.memory_ms = plan.retention();
         store.is_recursive = plan.inputs.iter().any(|input| input.is_conditional);
         store.assembler = Some(Arc::new(Assembler::new(serde, extractors.clone())));

@@ -5,6 +5,7 @@ mod coverage;
 mod encodings;
 mod input_partitioning;
 mod input_samples;
+mod internal_topics;
 mod placement;
 pub(super) mod protocol;
 pub(super) mod sources;
@@ -158,6 +159,7 @@ impl<'a> Inspector<'a> {
                 let stored = facts.manifest.as_ref().and_then(StoredManifest::get);
                 facts.backlog = Some(backlog::check(session, &topology, stored).await?);
             }
+            Unknown::InternalTopics => facts.internal_topics = Some(internal_topics::list(session, &topology)?),
             Unknown::Histories => facts.histories = Some(self.warm_start.inspect(session).await?),
         }
         Ok(())

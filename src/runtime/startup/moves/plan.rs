@@ -166,7 +166,9 @@ impl StateMove<'_> {
             self.check_warm_start()?;
         }
         match stored {
-            StoredManifest::Manifest(old) if old.agrees_with(&own) => Ok(old.exposures),
+            StoredManifest::Manifest(old) if old.agrees_with(&own) || old.agrees_with(&own.outline()) => {
+                Ok(old.exposures)
+            }
             StoredManifest::Manifest(old) => {
                 let changes: String = compare(&old, &own)
                     .iter()

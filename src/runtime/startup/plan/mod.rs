@@ -12,6 +12,7 @@ mod report;
 mod returning;
 mod review;
 mod risks;
+mod takeover;
 mod topics;
 
 pub(super) use access::Access;
@@ -98,6 +99,8 @@ pub(super) struct Plan {
     /// The accepted changes.
     pub(super) changes: Vec<String>,
     pub(super) warnings: Vec<String>,
+    /// The call of `keep_names` that would undo a shift of generated names.
+    keep_names: Option<String>,
     /// Each store that its tasks migrate, with the way in which they do.
     migrations: Vec<(String, &'static str)>,
     moved_stores: Vec<String>,
@@ -121,6 +124,7 @@ pub(super) fn plan(cx: Context<'_>) -> Known<Plan> {
         exposures: BTreeSet::new(),
         changes: Vec::new(),
         warnings: Vec::new(),
+        keep_names: None,
         migrations: Vec::new(),
         moved_stores: Vec::new(),
     };
@@ -191,7 +195,11 @@ impl Plan {
     pub(super) fn rejection(&self) -> Option<Error> {
         let (first, others) = self.rejections.split_first()?;
         let mut all = others.iter().fold(first.clone(), Error::and);
-        if let Some(remedy) = common_remedy(&self.rejections) {
+        let remedies = self
+            .shift_advice()
+            .into_iter()
+            .chain(common_remedy(&self.rejections).map(str::to_owned));
+        for remedy in remedies {
             let remedy = Error::new(all.kind(), remedy).advised(all.advice());
             all = all.and(&remedy);
         }
@@ -199,6 +207,14 @@ impl Plan {
             ErrorKind::TopologyChanged => all.after("the deployment is rejected"),
             _ => all,
         })
+    }
+
+    pub(super) fn shift_advice(&self) -> Option<String> {
+        let call = self.keep_names.as_ref()?;
+        Some(format!(
+            "generated names have shifted; if these are the same operators, put this before the first source, in place of an \
+             earlier such call: {call}"
+        ))
     }
 
     /// Whether it loads a history for rolling features. Only a further plan can record where that begins.

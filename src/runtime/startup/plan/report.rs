@@ -118,6 +118,7 @@ impl DeploymentPlan {
             .map(|store| Ok(format!("{}: {}", store.spec.name, fate(cx, &plan, store)?)));
         let stores = stores.collect::<Known<_>>()?;
         let mut sections = vec![
+            ("Names", Vec::from_iter(plan.shift_advice())),
             ("Warnings", plan.warnings),
             ("Accepted changes", plan.changes),
             ("Stores", stores),

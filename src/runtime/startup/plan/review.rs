@@ -1,13 +1,13 @@
 //! Compares this version's *manifest* (its stores, their settings and its internal topics) with the stored manifest. An
 //! incompatible change rejects the deployment only if the cluster has data that the change would harm.
 
-use super::{CHANGES_DISABLED, Context, Plan, changed, format_list, risks};
+use super::{CHANGES_DISABLED, Context, Plan, changed, format_list, risks, takeover};
 use crate::{
     cluster::{GroupDescription, internal::derivation::all_inputs},
     config::TopologyChanges,
     dsl::internal::{
         HistoryPlan,
-        manifest::{Change, Changelog, Manifest, Risk, Verdict, compare},
+        manifest::{Change, Changelog, Manifest, Risk, Shift, Verdict, compare},
     },
     runtime::{
         io::manifests::StoredManifest,
@@ -65,6 +65,7 @@ impl<'a> Review<'a> {
             let all = format_list(self.changes.iter().map(|change| &change.what));
             plan.rejections.push(changed(format!("{CHANGES_DISABLED}: {all}")));
         }
+        plan.keep_names = Shift::between(&self.old, self.new).call();
         let non_rolling_change = self.non_rolling_change();
         // Count the members before looking at the data. A member that leaves meanwhile may write more first.
         if let Some(Change { what, .. }) = non_rolling_change
@@ -91,7 +92,7 @@ impl<'a> Review<'a> {
         if !self.has_manifest() && (!self.has_other_topics() || self.old == Manifest::default()) {
             plan.changes.clear();
         }
-        Ok(())
+        takeover::check(self, plan)
     }
 
     fn judge_change(&self, change: &Change, plan: &mut Plan) -> Known {

@@ -1,11 +1,15 @@
 //! Compares the manifests of two application versions, and classifies each change as compatible, migrated or rejected.
 use std::{collections::BTreeSet, fmt};
 
-use super::{HELD_RECORDS, Kind, Manifest, ON_WINDOW_CLOSE, Partitioner, Setting, Settings, Store, settings::Effect};
+use super::{
+    HELD_RECORDS, Kind, Manifest, ON_WINDOW_CLOSE, Partitioner, Setting, Settings, Shift, Store, settings::Effect,
+};
 use crate::ordered::IntoOrdered;
 
 const FINISH: &str = "stop the input and call KafkaStreams::finish in the previous version (it closes all windows, so further \
     records are late until event time has advanced by the longest window and its grace period)";
+
+const KEEP_NAME: &str = "its name has shifted, so keep it with keep_names";
 
 /// One difference between two versions.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -89,10 +93,17 @@ pub fn compare(old: &Manifest, new: &Manifest) -> Vec<Change> {
             verdict,
         }));
     };
+    let shift = Shift::between(old, new);
+    for name in shift.taken.keys() {
+        add(name, Vec::from_iter(taken_name_change(name, old, &shift)));
+    }
     let is_added = |(name, store): &(&String, &Store)| store.changelog.is_some() && !old.stores.contains_key(*name);
     let added_stores: Vec<&str> = new.stores.iter().filter(is_added).map(|(name, _)| &**name).collect();
     for (name, store) in old.stores.iter().filter(|(name, _)| !new.stores.contains_key(*name)) {
-        add(name, NamedStore { name, store }.removal_changes(&added_stores));
+        add(
+            name,
+            NamedStore { name, store }.removal_changes(&added_stores, shift.renames(name)),
+        );
     }
     for (name, store) in &new.stores {
         let named_store = NamedStore { name, store };
@@ -109,7 +120,10 @@ pub fn compare(old: &Manifest, new: &Manifest) -> Vec<Change> {
         let verdict = rejected(
             Risk::UnreadRecords,
             "its unprocessed records would be skipped",
-            "stop the input and let the previous version process them",
+            match shift.renames(topic) {
+                true => KEEP_NAME,
+                false => "stop the input and let the previous version process them",
+            },
         );
         add(
             topic,
@@ -138,6 +152,23 @@ pub fn compare(old: &Manifest, new: &Manifest) -> Vec<Change> {
     changes.extend(needed_values(old, new));
     changes.extend(builder_change(old, new));
     changes
+}
+
+/// Judges a generated name that may have passed to another operator.
+fn taken_name_change(name: &String, old: &Manifest, shift: &Shift<'_>) -> Option<(String, Verdict)> {
+    let (risk, data) = match old.stores.get(name) {
+        Some(store) if store.changelog.is_none() && !store.on_disk => return None,
+        Some(_) => (Risk::Conflict, "rows"),
+        None => (Risk::UnreadRecords, "unprocessed records"),
+    };
+    let remedy = match shift.renames(name) {
+        true => KEEP_NAME,
+        false => {
+            "name the added operator and its store; if the name still belongs to the same operator, accept the change"
+        }
+    };
+    let verdict = rejected(risk, format!("an operator would get the {data} of another"), remedy);
+    Some((format!("the generated name {name} {}", shift.taken.get(name)?), verdict))
 }
 
 /// Finds the topics that fed only counts, and now feed an operator that reads values.
@@ -255,13 +286,16 @@ impl NamedStore<'_> {
     }
 
     /// Returns the verdicts for removing the store. `added_stores` has the logged stores that the same deployment adds.
-    fn removal_changes(&self, added_stores: &[&str]) -> Vec<(String, Verdict)> {
+    fn removal_changes(&self, added_stores: &[&str], has_shifted: bool) -> Vec<(String, Verdict)> {
         let what = format!("{self} is removed");
         let Some(topic) = self.store.changelog_topic() else {
             return vec![(what, Verdict::Compatible)];
         };
         let reject_pending_work = |risk, work: &str, drain: &str| {
-            let remedy = format!("{drain}, or discard them by deleting the topic {topic}");
+            let remedy = match has_shifted {
+                true => KEEP_NAME.to_owned(),
+                false => format!("{drain}, or discard them by deleting the topic {topic}"),
+            };
             (
                 what.clone(),
                 rejected(risk, format!("its {work} would be lost"), remedy),
@@ -288,11 +322,14 @@ impl NamedStore<'_> {
                 "the rows in {topic} would be given up, and a new store ({}) would start empty",
                 added_stores.join(", ")
             );
-            let remedy = format!(
-                "if it was renamed, give it the name {} again; otherwise add and remove stores in separate deployments, \
-                 or delete the topic {topic}",
-                self.name
-            );
+            let remedy = match has_shifted {
+                true => KEEP_NAME.to_owned(),
+                false => format!(
+                    "if it was renamed, give it the name {} again; otherwise add and remove stores in separate \
+                     deployments, or delete the topic {topic}",
+                    self.name
+                ),
+            };
             found.push((what.clone(), rejected(Risk::Rows, loss, remedy)));
         }
         if found.is_empty() {
@@ -401,9 +438,20 @@ impl NamedStore<'_> {
                 }
             }
         }
+        found.extend(self.encoding_change(before));
         found.extend(self.empty_groups_change(before));
         found.extend(self.routing_changes(before));
         found
+    }
+
+    fn encoding_change(&self, before: &Store) -> Option<(String, Verdict)> {
+        let (old, new) = before.encodings.as_ref().zip(self.store.encodings.as_ref())?;
+        let parts = [("keys", &old.key, &new.key), ("values", &old.value, &new.value)];
+        parts.into_iter().find_map(|(part, old, new)| {
+            let (old, new) = old.as_ref().zip(new.as_ref()).filter(|(old, new)| old != new)?;
+            let what = format!("the {part} of {self} were stored as {old} and would be read as {new}");
+            Some((what, self.conflict_verdict(before)))
+        })
     }
 
     fn empty_groups_change(&self, before: &Store) -> Option<(String, Verdict)> {

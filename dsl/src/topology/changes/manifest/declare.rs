@@ -6,15 +6,17 @@ use std::collections::BTreeSet;
 
 use millstream_state::StoreKind;
 
-use super::{Changelog, Kind, Manifest, Partitioner, Setting, Settings, Store};
+use super::{Changelog, Kind, Manifest, Partitioner, Setting, Settings, Store, shift::Identity};
 use crate::{
     ordered::IntoOrdered,
     topology::{
         Nodes, StoreBuilder, Subtopology, TopicRef, Topology, TopologyData,
         analysis::time_flow::TimeFlow,
+        kept_names::without_numbers,
         node::{
-            ancestors, descendants, is_internal, is_window_suppression, operator_parts, parents, parents_in_task,
-            partitioning_topics, reachable, reachable_from, store_owner, store_users, topics_read,
+            ancestors, children, dependents, descendants, is_internal, is_window_suppression, operator_parts, parents,
+            parents_in_task, partitioning_topics, reachable, reachable_from, store_owner, store_users, topic_readers,
+            topics_read, with_reachable, with_upstream,
         },
         operator::{Output, TopicKind},
     },
@@ -30,7 +32,23 @@ pub fn manifest_of(topology: &Topology, application_id: &str) -> Manifest {
             && let Some(subtopology) = data.subtopology_of(owner)
         {
             let entry = store_entry(data, subtopology, owner, store, application_id);
+            if without_numbers(&store.spec.name).is_some() {
+                // The rows of a source topic are the same, whatever is done with them.
+                let users = store_users(&data.nodes, &store.spec.name).filter(|_| store.table_source.is_none());
+                let identity = identity(data, &store.spec.name, entry.sources.clone(), users.collect());
+                manifest.numbered.insert(store.spec.name.to_string(), identity);
+            }
             manifest.stores.insert(store.spec.name.to_string(), entry);
+        }
+    }
+    for topic in data.analysis.repartition_topics().values() {
+        if without_numbers(&topic.name).is_some() {
+            let readers = Vec::from_iter(topic_readers(&data.nodes, &TopicRef::Internal(topic.clone())));
+            let upstream = topics_read(&data.nodes, readers.iter().flat_map(|n| with_upstream(&data.nodes, *n)));
+            let sources = full_topic_names(upstream.iter().filter(|topic| !is_internal(topic)), application_id);
+            let name = topic.full_name(application_id);
+            let identity = identity(data, &name, sources, readers);
+            manifest.numbered.insert(name, identity);
         }
     }
     manifest.table_sources = data.history.journal.tables.iter().map(ToString::to_string).into_set();
@@ -39,6 +57,19 @@ pub fn manifest_of(topology: &Topology, application_id: &str) -> Manifest {
     let with_cut_over = |topic: &std::sync::Arc<str>| Some((topic.to_string(), data.history.cut_over?));
     manifest.history = data.history.topics.iter().filter_map(with_cut_over).into_map();
     manifest
+}
+
+/// `users` are the nodes that read the store or topic.
+fn identity(data: &TopologyData, name: &str, sources: BTreeSet<String>, users: Vec<usize>) -> Identity {
+    let nodes = &data.nodes;
+    let downstream = with_reachable(users, |n| [children(nodes, n), dependents(nodes, n)].concat());
+    let sinks = downstream.into_iter().filter_map(|n| nodes[n].sink_topic());
+    let outputs = sinks.filter(|topic| !is_internal(topic));
+    Identity {
+        generated: data.names.as_generated(name),
+        sources: Some(sources),
+        outputs: Some(outputs.map(|topic| topic.name().to_string()).into_set()),
+    }
 }
 
 /// Returns the full names of the topics, or an empty set if any of them is a pattern.
@@ -114,6 +145,7 @@ fn store_entry(data: &TopologyData, part: &Subtopology, index: usize, store: &St
         hold_ms: hold_ms(time, nodes, index, others),
         direct_hold_ms: hold_ms(time, nodes, index, direct),
         deletes_empty_groups: store.deletes_empty_groups,
+        encodings: store.encodings.as_ref().map(|find| find()),
     }
 }
 

@@ -3,6 +3,7 @@
 mod compare;
 mod declare;
 mod settings;
+mod shift;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,6 +13,9 @@ use serde::{Deserialize, Serialize};
 pub use compare::{Change, Risk, Verdict, compare};
 pub use declare::manifest_of;
 pub(crate) use settings::{Kind, ON_WINDOW_CLOSE, Setting, Settings};
+pub use shift::Shift;
+
+pub use crate::topology::kept_names::{keep_names_call, without_numbers};
 
 /// The version of the JSON format.
 pub const VERSION: u64 = 1;
@@ -29,6 +33,25 @@ pub fn topic(application_id: &str) -> String {
 /// Returns the topic through which the instances of an ordered topology exchange their progress.
 pub fn progress_topic(application_id: &str) -> String {
     format!("{application_id}-millstream-progress")
+}
+
+/// Returns whether a topic is named like a changelog, a repartition topic or a foreign-key join's topic of the application.
+pub fn has_internal_name(application_id: &str, topic: &str) -> bool {
+    let name = topic.strip_prefix(application_id).filter(|name| name.starts_with('-'));
+    name.is_some_and(|name| name.ends_with("-changelog") || name.ends_with("-repartition") || is_subscription(name))
+}
+
+/// Returns whether this is one of the two topics of a foreign-key join. They are named after the join, or numbered if
+/// it has no name.
+pub fn is_subscription(topic: &str) -> bool {
+    let Some(name) = topic.strip_suffix("-topic") else {
+        return false;
+    };
+    let unnumbered = name.trim_end_matches(|c: char| c.is_ascii_digit());
+    name.ends_with("-subscription-registration")
+        || name.ends_with("-subscription-response")
+        || unnumbered.ends_with("-KTABLE-FK-JOIN-SUBSCRIPTION-REGISTRATION-")
+        || unnumbered.ends_with("-KTABLE-FK-JOIN-SUBSCRIPTION-RESPONSE-")
 }
 
 /// The stores and topics of one version of an application. All topic names are full names.
@@ -60,6 +83,9 @@ pub struct Manifest {
     /// The settings through which internal topics may have lost records that are still needed. Start-up finds them.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub exposures: BTreeSet<Exposure>,
+    /// The stores and repartition topics whose names have a number, as generated ones do.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub numbered: BTreeMap<String, shift::Identity>,
     /// Removed stores whose changelogs still exist.
     pub retired: BTreeMap<String, Retired>,
     /// The text of `Topology::describe`, in an exported manifest.
@@ -101,6 +127,15 @@ pub struct Store {
     /// This is not among the `settings`, because earlier releases could not read it there.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     deletes_empty_groups: bool,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    encodings: Option<Encodings>,
+}
+
+/// The encodings of a store's rows, as far as they are built in.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Encodings {
+    pub(crate) key: Option<String>,
+    pub(crate) value: Option<String>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -205,6 +240,16 @@ impl Manifest {
             && self.topics_without_values.is_subset(&other.topics_without_values)
             && self.history == other.history
             && self.exact == other.exact
+            && self.numbered == other.numbered
+    }
+
+    /// Returns the manifest without encodings and identities, as releases up to 8dcc7d3c have recorded the same topology.
+    #[must_use]
+    pub fn outline(&self) -> Self {
+        let mut outline = self.clone();
+        outline.numbered.clear();
+        outline.stores.values_mut().for_each(|store| store.encodings = None);
+        outline
     }
 
     /// Returns the changelogs and repartition topics in use.

@@ -1,0 +1,64 @@
+//! Checks the first start on data that has no manifest, such as that of a Kafka Streams application in a classic group.
+//!
+//! Only the names of its internal topics say what that application has stored. A port with one more operator has other
+//! generated names, and would start empty beside them.
+
+use super::{Plan, changed, format_list, review::Review, risks};
+use crate::{
+    dsl::internal::manifest::{Changelog, Manifest, Risk, Shift},
+    runtime::startup::facts::{Known, Unknown},
+};
+
+const OVERRIDE_ADVICE: &str = "compare both topologies with `millstream topology diff`, and apply the remedy; or accept the \
+    loss with topology_changes(TopologyChanges::Always) for one deployment";
+
+pub(super) fn check(review: &Review<'_>, plan: &mut Plan) -> Known {
+    let facts = review.cx.facts;
+    // A streams group lists its topics, which the review has compared.
+    let is_reviewed = review.has_manifest() || review.old != Manifest::default();
+    if is_reviewed || review.accepts_all() || !facts.has_offsets.ok_or(Unknown::HasOffsets)? {
+        return Ok(());
+    }
+    let existing = facts.internal_topics.as_ref().ok_or(Unknown::InternalTopics)?;
+    let (used, mut old) = (review.new.internal_topics(), Manifest::default());
+    let changelogs = review.new.stores.values().filter_map(|store| store.changelog_topic());
+    let missing = Vec::from_iter(changelogs.filter(|topic| !existing.contains(*topic)));
+    let prefix = format!("{}-", review.cx.config.application_id);
+    for topic in existing {
+        let store = topic
+            .strip_prefix(&prefix)
+            .and_then(|rest| rest.strip_suffix("-changelog"));
+        let Some(store) = store else {
+            old.repartition_topics.insert(topic.clone());
+            if !used.contains(topic)
+                && let Some(found) = risks::find(review, plan, topic, Risk::UnreadRecords)?
+            {
+                let message = format!(
+                    "the earlier application's topic {topic} is not used: its unprocessed records would be skipped \
+                     ({found}). Remedy: keep its name, or stop the input and let that application process them"
+                );
+                plan.rejections.push(changed(message).advised(OVERRIDE_ADVICE));
+            }
+            continue;
+        };
+        let changelog = Changelog {
+            topic: topic.clone(),
+            cleanup_policy: String::new(),
+        };
+        old.include(store, changelog, false);
+        // A table that is now restored from its source topic has lost nothing.
+        if !review.new.stores.contains_key(store) && !missing.is_empty() && facts.has_records(Some(topic))? {
+            let message = format!(
+                "the earlier application's store {store} is not used: the rows in {topic} would be given up, and a store \
+                 would start empty ({}). Remedy: keep its name, or delete that topic if its rows are not needed",
+                format_list(missing.iter().copied())
+            );
+            plan.rejections
+                .push(changed(message).store(store).advised(OVERRIDE_ADVICE));
+        }
+    }
+    if !plan.rejections.is_empty() {
+        plan.keep_names = Shift::between(&old, review.new).call();
+    }
+    Ok(())
+}
