@@ -25,7 +25,7 @@ use crate::{
     },
     task::{
         CommittedMetadata, KnownCounts, LogId, Pending, held_records, next_due_time,
-        order::{processed_below, time_seen, version::VersionMarks},
+        order::{processed_below, times_seen, version::VersionMarks},
     },
 };
 
@@ -245,7 +245,7 @@ impl Progress {
             )
         };
         Ok(Remaining {
-            max_fetched_ms: offsets.iter().filter_map(|o| time_seen(&o.metadata)).max(),
+            max_fetched_ms: offsets.iter().flat_map(|o| times_seen(&o.metadata)).max(),
             partition_times: offsets.iter().map(partition_time).collect(),
             next_due: offsets.iter().filter_map(|o| next_due_time(&o.metadata)).min(),
             records: (lag + held).max(pending.iter().any(|pending| pending.is_due).into()),

@@ -8,6 +8,7 @@ use std::{
 
 use super::counters::Metrics;
 use crate::{
+    clock::millis,
     cluster::TaskId,
     config::StreamsConfig,
     dsl::{
@@ -43,6 +44,9 @@ pub(crate) fn explain(mut waits: Vec<(TaskId, Wait)>, config: &StreamsConfig, to
     let has_own =
         |topic: &str| (topology.plan().order_plan().timings.get(topic)).is_some_and(|own| own.max_delay.is_some());
     waits.retain(|(_, wait)| wait.cause != Cause::QuietSource || !has_own(&wait.subject));
+    // Records that take longer than `max_delay` are late, and have their own warning.
+    let usual_ms = millis(topology.event_time().producer_delay());
+    waits.retain(|(_, wait)| wait.delay_ms.is_none_or(|ms| ms <= usual_ms));
     waits.sort_by_key(|(_, wait)| wait.cause);
     let explain_cause = |waits: &[(TaskId, Wait)]| {
         let cause = waits[0].1.cause;
@@ -131,13 +135,12 @@ fn quiet_advice(delay_ms: Option<i64>) -> String {
     };
     match delay_ms {
         Some(ms) => format!(
-            "its records have taken up to {ms} ms to arrive, which allows {}",
+            "its records have taken up to {ms} ms to arrive here, which allows {}, unless another instance advises more",
             call(ms)
         ),
-        None => format!(
-            "it has had no live record; if its producers write promptly, set {}",
-            call(100)
-        ),
+        None => "this instance has had no live record of it; set `max_delay` on its Consumed to twice the longest delay of its \
+            producers, which millstream_source_delay_seconds shows on any instance that has had one"
+            .to_owned(),
     }
 }
 

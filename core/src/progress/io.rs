@@ -35,6 +35,8 @@ pub trait HorizonIo {
     fn look_up(&mut self, time: i64, unreplicated: bool) -> Result<Horizon>;
     /// Returns whether one of those partitions has changed its leader within this time.
     fn has_new_leader(&mut self, within: Duration) -> bool;
+    /// Returns the sum of a topic's end offsets, or `None` if it has a record after `until_ms`.
+    fn snapshot_size(&mut self, topic: &str, until_ms: i64) -> Result<Option<i64>>;
     fn report_failure(&mut self, error: &ClusterError, now: Duration);
     fn publish(&self, horizons: Horizons);
 }

@@ -13,6 +13,7 @@
 
 mod delayed;
 mod io;
+mod snapshots;
 #[cfg(test)]
 mod tests;
 
@@ -25,6 +26,7 @@ use std::{
 pub use delayed::Age;
 use delayed::DelayedTopics;
 pub use io::HorizonIo;
+use snapshots::Snapshots;
 
 use crate::{
     clock::{Now, before},
@@ -71,6 +73,7 @@ pub struct HorizonMachine {
     /// The shortest such `max_delay` in a lane.
     shortest: Option<Duration>,
     delayed: DelayedTopics,
+    snapshots: Snapshots,
     /// Each topic without a lane has a time of its own.
     unordered: Vec<(Arc<str>, DelayedTopics)>,
     /// The times of the topics that have their own horizon, at the last lookup.
@@ -117,6 +120,7 @@ impl HorizonMachine {
             shortest,
             delayed: DelayedTopics::new(sources.filter(is_delayed).map(|(topic, _)| topic.name().to_string())),
             unordered: Vec::from_iter(unordered.map(|topic| (topic.clone(), delayed(&topic)))),
+            snapshots: Snapshots::of(topology),
             max_seen_ms: -1,
             time: -1,
             ..Self::default()
@@ -247,7 +251,7 @@ impl HorizonMachine {
         else {
             return;
         };
-        match self.look_up(io, now.elapsed) {
+        match self.look_up(io, now) {
             Ok(None) => self.retry_at = self.step_at,
             Ok(Some(horizons)) => {
                 io.publish(horizons);
@@ -320,8 +324,10 @@ impl HorizonMachine {
     }
 
     /// Builds the horizons with new end offsets, unless it is too early.
-    fn look_up(&self, io: &mut dyn HorizonIo, now: Duration) -> Result<Option<Horizons>> {
+    fn look_up(&mut self, io: &mut dyn HorizonIo, now: Now) -> Result<Option<Horizons>> {
         let mut horizon = io.look_up(self.time, self.has_short_delay())?;
+        horizon.snapshots = self.snapshots.look_up(io, now)?;
+        let now = now.elapsed;
         if !self.uses_broker_time && io.has_new_leader(LEADER_CHANGE_DELAY) {
             return Ok(None);
         }
@@ -329,6 +335,7 @@ impl HorizonMachine {
             time: *time,
             ends: horizon.ends.extract_if(.., |p, _| *p.topic == **topic).into_map(),
             writers: BTreeMap::new(),
+            snapshots: horizon.snapshots.clone(),
         };
         let by_topic = self.by_topic.iter().map(split_off).collect();
         Ok(Some(Horizons {

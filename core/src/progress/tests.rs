@@ -59,6 +59,9 @@ impl HorizonIo for Script {
     fn uses_broker_time(&mut self, _: Duration) -> bool {
         self.uses_broker_time
     }
+    fn snapshot_size(&mut self, _: &str, _: i64) -> Result<Option<i64>> {
+        Ok(None)
+    }
     fn look_up(&mut self, time: i64, _: bool) -> Result<Horizon> {
         self.lookups += 1;
         let ends = ["plain", "sorted"]

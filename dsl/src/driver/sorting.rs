@@ -44,6 +44,13 @@ pub(super) struct Sorting {
     pub(super) late_records: u64,
 }
 
+impl Source {
+    fn reach(&mut self, time: i64) {
+        self.newest_ms = self.newest_ms.max(time);
+        self.complete_ms = self.complete_ms.max(self.newest_ms.saturating_sub(self.bound_ms));
+    }
+}
+
 impl Sorting {
     /// Returns `None` if no source can hold a record.
     pub(super) fn for_topology(topology: &Topology, graph: &TaskGraph, wall_ms: i64) -> Option<Self> {
@@ -95,10 +102,13 @@ impl Sorting {
                 &mut self.fast
             };
             waiting.insert((timestamp, source.rank, record.offset), (index, record, timestamp));
+            if let Some(reached_ms) = source.pace.and_then(|pace| pace.reached_ms(kafka_timestamp)) {
+                source.reach(reached_ms);
+                self.release_fast(reached_ms);
+            }
             return;
         }
-        source.newest_ms = source.newest_ms.max(timestamp);
-        source.complete_ms = source.complete_ms.max(source.newest_ms.saturating_sub(source.bound_ms));
+        source.reach(timestamp);
         let has_lost_tie = source.bound_ms > 0 && timestamp == self.released.0 && source.rank < self.released.1;
         self.late_records +=
             u64::from(source.is_sorted && timestamp >= 0 && (timestamp < source.complete_ms || has_lost_tie));

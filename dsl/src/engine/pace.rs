@@ -5,8 +5,14 @@ use super::warnings::is_date;
 
 /// A record that is no further ahead has an ordinary clock.
 const TOLERANCE_MS: i64 = 1_000;
-/// After so many records in a row that are ahead, that is the time of the partition.
+/// After so many records in a row that are ahead, the others may have paused. The Kafka timestamps then advance the partition.
 const NEIGHBOURS: u8 = 100;
+/// From then on, a record that is further ahead than the default `max_ahead` has the time of the partition, as in a test.
+const MAX_SKEW_MS: i64 = 60_000;
+/// The run of a partition that has had no punctual record.
+const ALL_AHEAD: u8 = NEIGHBOURS + 1;
+/// The run before the first record of a partition that waits for its second anyway.
+const EMPTY: u8 = NEIGHBOURS + 2;
 
 /// The number of records in a row that are ahead. It depends only on the log, so a backlog gives the same answers.
 #[derive(Clone, Copy, Debug)]
@@ -20,13 +26,13 @@ pub struct Pace {
 impl Pace {
     /// A first record has only later neighbours, so it counts as fast only if it `waits` for them anyway.
     pub fn new(waits: bool) -> Self {
-        Self::resumed(i64::from(NEIGHBOURS) - i64::from(waits))
+        Self::resumed(if waits { EMPTY } else { ALL_AHEAD }.into())
     }
 
     /// Continues from [`run_below`](Self::run_below).
     pub fn resumed(run: i64) -> Self {
         Self {
-            run: run.clamp(0, NEIGHBOURS.into()) as u8,
+            run: run.clamp(0, EMPTY.into()) as u8,
             last: None,
         }
     }
@@ -35,6 +41,7 @@ impl Pace {
     #[inline]
     pub fn run_below(&self, offset: i64) -> u8 {
         match self.last.filter(|(last, _)| *last != offset) {
+            Some((_, true)) if self.run > NEIGHBOURS => ALL_AHEAD,
             Some((_, true)) => NEIGHBOURS.min(self.run + 1),
             Some((_, false)) => 0,
             None => self.run,
@@ -46,12 +53,23 @@ impl Pace {
     pub fn observe(&mut self, offset: i64, event_time: i64, kafka_timestamp: i64) -> bool {
         let is_ahead = is_ahead(event_time, kafka_timestamp);
         (self.run, self.last) = (self.run_below(offset), Some((offset, is_ahead)));
-        is_ahead && self.run < NEIGHBOURS
+        self.suspects(event_time, kafka_timestamp)
     }
 
     /// Returns whether a record is likely to be fast, for one that is read out of turn.
+    #[inline]
     pub fn suspects(&self, event_time: i64, kafka_timestamp: i64) -> bool {
-        is_ahead(event_time, kafka_timestamp) && self.run < NEIGHBOURS
+        is_ahead(event_time, kafka_timestamp)
+            && match self.run {
+                ALL_AHEAD => false,
+                NEIGHBOURS => event_time - kafka_timestamp <= MAX_SKEW_MS,
+                _ => true,
+            }
+    }
+
+    /// Returns the time that the partition has reached with a fast record, if that advances it at all.
+    pub fn reached_ms(&self, kafka_timestamp: i64) -> Option<i64> {
+        (self.run == NEIGHBOURS).then_some(kafka_timestamp)
     }
 }
 
@@ -87,10 +105,16 @@ mod tests {
     fn a_partition_that_stays_ahead_has_no_fast_records() {
         assert!(fast(Pace::new(false), [3_000; 300]).is_empty());
         assert_eq!(fast(Pace::new(true), [3_000; 300]), [0]);
-        assert_eq!(
-            fast(Pace::new(false), [0].into_iter().chain([3_000; 300])),
-            Vec::from_iter(1..=100)
-        );
+    }
+
+    #[test]
+    fn a_long_run_after_a_punctual_record_is_fast_unless_it_is_over_a_minute_ahead() {
+        for (ahead_ms, last) in [(MAX_SKEW_MS, 300), (MAX_SKEW_MS + 1, 100)] {
+            let records = [0].into_iter().chain([ahead_ms; 300]);
+            assert_eq!(fast(Pace::new(false), records), Vec::from_iter(1..=last));
+        }
+        let reached = [99, 100].map(|run| Pace::resumed(run).reached_ms(NOW_MS));
+        assert_eq!(reached, [None, Some(NOW_MS)]);
     }
 
     #[test]

@@ -39,8 +39,8 @@ impl<K, V> Consumed<K, V> {
     /// precede all input, in offset order. Later rows keep their time. Use it if a stream has older records than the rows
     /// that they should find, as after a load of the table or its compaction. Requires [`exact`](super::StreamsBuilder::exact).
     ///
-    /// Results wait until the wall clock has passed the time, and each partition has had no further row of the snapshot for
-    /// its `max_delay`, or at least a second. Give a constant: with the current time, a restart would move unread updates
+    /// Results wait until the wall clock has passed the time, and the topic has had no further row of the snapshot for its
+    /// `max_delay`, or at least a second. Once it has a later row, each partition is judged alone. Give a constant: with the current time, a restart would move unread updates
     /// into the snapshot.
     ///
     /// - The snapshot must be the start of each partition. A row that follows a later one is counted as out of order.

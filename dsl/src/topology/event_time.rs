@@ -33,7 +33,8 @@ use std::time::Duration;
 /// a partition keep it from being idle, for at most ten times the wait.
 ///
 /// A *fast* record, one that is ahead of its Kafka timestamp while its neighbours are not, is stamped with its own time and
-/// raises no other stamp. The first record of a partition is fast only in a source with a bound above zero. These are never
+/// raises no other stamp. After 100 in a row, their Kafka timestamps advance the partition, and one that is over a minute
+/// ahead is not fast. The first record of a partition is fast only in a source with a bound above zero. These are never
 /// fast: a tombstone, a request, and a row of an unsorted table under `Risk::ArrivalOrder`. Nor is a record that the test driver
 /// gets with the time of its wall clock.
 ///

@@ -24,7 +24,7 @@ use crate::{
     },
     log_throttle,
     runtime::shared::blueprint::Blueprint,
-    task::order::{HistoryPhase, Horizon, Horizons, time_seen},
+    task::order::{HistoryPhase, Horizon, Horizons, times_seen},
 };
 
 const PROBE_INTERVAL: Duration = Duration::from_millis(200);
@@ -155,7 +155,7 @@ impl HorizonIo for Io<'_> {
                 Ok(GroupResponse::FetchOffsets(offsets)) => {
                     offsets
                         .iter()
-                        .filter_map(|o| time_seen(&o.metadata))
+                        .flat_map(|o| times_seen(&o.metadata))
                         .for_each(|time| self.shared.observe_time(time, wall_ms));
                     self.warn_of_unread_unordered_topics(&offsets);
                     self.update_warm_start(&offsets);
@@ -192,7 +192,19 @@ impl HorizonIo for Io<'_> {
         let ends = end_offsets(self.admin, &sources, unreplicated)?;
         let writers = (self.own.layout.iter()).filter_map(|(name, input)| Some((name.clone(), input.writers.clone()?)));
         let (ends, writers) = (sources.into_iter().zip(ends).into_map(), writers.into_map());
-        Ok(Horizon { time, ends, writers })
+        Ok(Horizon {
+            time,
+            ends,
+            writers,
+            ..Horizon::default()
+        })
+    }
+
+    fn snapshot_size(&mut self, topic: &str, until_ms: i64) -> cluster::Result<Option<i64>> {
+        let partitions = self.admin.partitions(&[topic.to_owned()], REQUEST_TIMEOUT)?;
+        let size = end_offsets(self.admin, &partitions, false)?.into_iter().sum();
+        let updates = (self.admin).offsets_since(&partitions, until_ms.saturating_add(1), REQUEST_TIMEOUT)?;
+        Ok(updates.iter().all(Option::is_none).then_some(size))
     }
 
     fn has_new_leader(&mut self, within: Duration) -> bool {

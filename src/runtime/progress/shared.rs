@@ -157,7 +157,10 @@ impl SharedHorizon {
         if let Some((time, input)) = unordered_ms.zip(task.partitions().next()) {
             self.observe_unordered_time(&input.topic, time);
         }
-        for seen in advanced.newly_seen_ms.into_iter().chain(advanced.announced_ms) {
+        for seen in [advanced.newly_seen_ms, advanced.hidden_ms, advanced.announced_ms]
+            .into_iter()
+            .flatten()
+        {
             self.observe_time(seen, now.wall_ms);
         }
     }

@@ -28,7 +28,7 @@ use crate::{
     runtime::shared::topology::repartition_topics,
     task::{
         held_records, next_due_time,
-        order::{is_marker, processed_below, time_seen},
+        order::{is_marker, processed_below, times_seen},
     },
 };
 
@@ -213,7 +213,9 @@ impl Checker {
                 continue;
             }
             lock(&self.world).trace.absorb((committed.offset, &committed.metadata));
-            self.highest_timestamp = self.highest_timestamp.max(time_seen(&committed.metadata).unwrap_or(-1));
+            self.highest_timestamp = self
+                .highest_timestamp
+                .max(times_seen(&committed.metadata).max().unwrap_or(-1));
             let due = (committed.offset, next_due_time(&committed.metadata).unwrap_or(i64::MAX));
             let known = self.due.entry(committed.partition.clone()).or_insert(due);
             // Under at-least-once, this may be an earlier commit that arrived late.

@@ -232,7 +232,7 @@ fn the_driver_warns_once_for_each_source_with_its_line_and_the_bound() {
         "3457 ms",
         ".sort_within(millis(5300))",
         "unconfirmed",
-        "count=3",
+        "count=2",
         "in-0 offset 4 ",
     ] {
         assert!(lines[0].contains(part), "{part}: {}", lines[0]);

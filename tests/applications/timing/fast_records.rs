@@ -170,6 +170,36 @@ fn the_driver_and_a_replay_hold_the_same_records() {
     assert_eq!((report.out_of_order, driver.out_of_order_records()), (0, 0));
 }
 
+/// For 15 s, only a device whose clock is 10 s ahead sends.
+#[tokio::test]
+async fn a_long_run_of_fast_records_makes_no_other_record_late() {
+    let (site, records) = (Site::new("night", 1), payments(50..200));
+    let (topology, topic) = (by_second(&site), site.topic("payments"));
+    let driver = TopologyTestDriver::new(&topology).unwrap();
+    for (key, time, arrival) in records.clone() {
+        driver.pipe_at(&topic, key, time, arrival).unwrap();
+    }
+    assert_eq!(total(driver.read(&site.topic("out")).unwrap()), 300);
+    let input = MemoryInput::new(records.clone()).row_order(RowOrder::Arrival);
+    let replay = Replay::new(&topology).state_in_memory(true).input(&topic, input);
+    assert_eq!(replay.run().unwrap().out_of_order, 0);
+    site.write("payments", records);
+    site.start(topology).await.finish(TIMEOUT).await.unwrap();
+    let counts = site.cluster.read(&site.topic("out"), StringSerde, I64Serde);
+    assert_eq!(total(counts.unwrap()), 300);
+}
+
+#[tokio::test]
+async fn a_fast_record_delays_no_other_while_a_partition_is_idle() {
+    let (site, time) = (Site::new("alone", 2), now());
+    let source = site.source("payments").sort_within(seconds(1));
+    let _app = site.start(exact(|b| site.list(&b.stream(source)))).await;
+    site.write("payments", [-2, 59_000, -1].map(|ms| (card(0), time + ms, time)));
+    assert!(within(TIMEOUT, || !site.log("it waits alone until its time").is_empty()).await);
+    assert!(within(TIMEOUT, || site.output().len() >= 2).await);
+    assert_eq!(site.output(), [time - 2, time - 1]);
+}
+
 #[test]
 fn records_that_are_all_ahead_do_not_wait() {
     let site = Site::new("ahead", 1);

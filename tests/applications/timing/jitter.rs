@@ -55,6 +55,7 @@ async fn one_old_record_does_not_decide_the_advised_bound() {
             "behind offset 0",
         ];
         assert!(parts.iter().all(|part| line.contains(part)), "{line}");
+        assert!(line.split_whitespace().any(|word| word == "count=1"), "{line}");
         assert_eq!((all, faults), (1_000, 1));
     }
 }

@@ -127,6 +127,37 @@ async fn a_snapshot_that_is_still_arriving_is_awaited() {
 }
 
 #[tokio::test]
+async fn a_snapshot_that_arrives_one_partition_after_the_other_is_awaited() {
+    let (site, loaded_at) = (Site::new("in-turn", 3), now() - HOUR);
+    site.write("payments", (0..31).map(|n| row(card(n), now() - DAY)));
+    let app = site.start(exact(|b| join(&site, b, Some(loaded_at)))).await;
+    let mut cards = Vec::from_iter((0..31).map(card));
+    cards.sort_by_key(|card| millstream::partition_of(card.as_bytes(), 3));
+    for card in cards {
+        site.write("customers", [row(card, loaded_at)]);
+        sleep(millis(200)).await;
+    }
+    app.until_caught_up(TIMEOUT).await.unwrap();
+    assert_eq!(site.output().len(), 31);
+}
+
+#[tokio::test]
+async fn a_compacted_topic_that_is_converted_to_a_table_is_refused() {
+    let site = week("converted", true);
+    let topology = exact(|b| {
+        let customers = b.stream::<String, i64>(site.topic("customers")).to_table();
+        let payments = b.stream::<String, i64>(site.topic("payments"));
+        payments.join(&customers, |time, _| *time).to(site.topic("out"));
+    });
+    let start = site.app("app").start_on(site.cluster.clone(), topology);
+    let error = start.await.unwrap_err().to_string();
+    assert!(
+        error.contains("compaction") && error.contains("`builder.table`"),
+        "{error}"
+    );
+}
+
+#[tokio::test]
 async fn a_warm_start_and_a_replay_see_the_snapshot() {
     let (site, cut_over) = (Site::new("warm", 3), now() - DAY);
     let customers = Vec::from_iter((0..31).map(|n| row(card(n), now() - HOUR)));

@@ -112,6 +112,9 @@ pub fn fetched_below(metadata: &str) -> Option<Stamp> {
     Some(OffsetMetadata::decode(metadata).checkpoint?.min_promise)
 }
 
-pub fn time_seen(metadata: &str) -> Option<i64> {
-    OffsetMetadata::decode(metadata).max_fetched_ms
+/// Returns the highest time that a partition has had, which may be in the future, and the time that it has processed.
+pub fn times_seen(metadata: &str) -> impl Iterator<Item = i64> + use<> {
+    let metadata = OffsetMetadata::decode(metadata);
+    let processed_ms = metadata.last_stamp_ms.min(metadata.max_fetched_ms);
+    metadata.max_fetched_ms.into_iter().chain(processed_ms)
 }

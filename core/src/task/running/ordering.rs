@@ -39,6 +39,8 @@ pub struct Advanced {
     pub completion: Option<Completion>,
     /// The highest time seen, if it has risen. The next commit publishes it.
     pub newly_seen_ms: Option<i64>,
+    /// While that is in the future, the highest time of the other records.
+    pub hidden_ms: Option<i64>,
     /// With a short delay, the highest time that upstream tasks are known to have seen.
     pub announced_ms: Option<i64>,
     /// With a short delay, the lowest time among the promises that could rise before any markers were sent.
@@ -70,6 +72,7 @@ impl Task {
             return Ok(advanced);
         };
         advanced.newly_seen_ms = order.newly_seen(inputs);
+        advanced.hidden_ms = order.hidden_ms(inputs, now.wall_ms);
         if horizons.has_short_delay {
             advanced.announced_ms = TaskOrder::announced_ms(inputs);
             advanced.outdated_promise_ms = order.outdated_promise_ms(&self.ops.graph);

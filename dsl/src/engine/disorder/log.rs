@@ -29,7 +29,7 @@ pub struct DisorderLog(BTreeMap<String, SourceDisorder>);
 /// The disorder of one source in the last minute.
 #[derive(Debug)]
 pub struct RecentDisorder {
-    /// The number of records.
+    /// The number of faults, or else of all records.
     pub records: u64,
     /// Whether none of them is a fault.
     pub is_jitter: bool,
@@ -111,7 +111,7 @@ impl DisorderLog {
         self.0.values().filter_map(move |source| {
             let behind = Some(source.last_minute(now)).filter(|behind| behind.all.records > 0)?;
             Some(RecentDisorder {
-                records: behind.all.records,
+                records: behind.reported(),
                 is_jitter: behind.all.misordered == 0,
                 seen_at: source.seen_at,
                 text: text(&source.need, &behind),
@@ -127,11 +127,21 @@ impl DisorderLog {
             }
             source.silent_until = now.checked_add(INTERVAL).unwrap_or_default();
             let behind = source.last_minute(source.seen_at);
-            let (count, text) = (behind.all.records, text(&source.need, &behind));
+            let (count, text) = (behind.reported(), text(&source.need, &behind));
             match behind.all.misordered {
                 0 => tracing::info!(count, "{text}"),
                 _ => tracing::warn!(count, "{text}"),
             }
+        }
+    }
+}
+
+impl Behind {
+    /// Jitter beside a fault would hide how rare that is.
+    fn reported(&self) -> u64 {
+        match self.all.misordered {
+            0 => self.all.records,
+            faults => faults,
         }
     }
 }
@@ -153,6 +163,10 @@ impl SourceDisorder {
             was_fault == is_fault && known_ms.zip(bound_ms).map_or(known_ms == bound_ms, is_close)
         };
         if !self.advice.is_some_and(holds) {
+            // A message about jitter must not delay the first warning.
+            if is_fault && self.advice.is_some_and(|(_, was_fault)| !was_fault) {
+                (self.silent_until, self.log_at) = (now, None);
+            }
             self.advice = Some((bound_ms, is_fault));
             let settled_at = self.silent_until.max(now + SETTLE_TIME);
             // A fault must be logged before it leaves the last minute.

@@ -26,7 +26,8 @@ pub struct SourceTiming {
     pub has_own_time: bool,
     /// Whether a record that is ahead of its neighbours waits alone. See `engine/pace.rs`.
     pub holds_fast_records: bool,
-    /// For a table, the topics of the streams that look up its rows.
+    pub is_table: bool,
+    /// The topics of the streams that look up rows of this one, or rows that are computed from it.
     pub joined_by: BTreeSet<Arc<str>>,
     /// For a stream, the stores that depend on the order of its records, each with how far one may be behind.
     pub tolerances_ms: BTreeMap<Arc<str>, i64>,
@@ -78,13 +79,14 @@ pub(super) fn complete(writer: &TopologyWriter, timings: &mut Timings) {
     for (topic, timing) in timings.iter_mut() {
         if let Some(source) = source_of(writer, topic) {
             timing.holds_fast_records = order_needs::holds_fast_records(writer, source);
-            if !tables.contains(topic) {
+            timing.is_table = tables.contains(topic);
+            if !timing.is_table {
                 timing.tolerances_ms = order_needs::tolerances_ms(writer, source);
             }
         }
     }
     for (table, stream) in ties::joined_topics(writer) {
-        if let Some(timing) = timings.get_mut(&table).filter(|_| tables.contains(&table)) {
+        if let Some(timing) = timings.get_mut(&table) {
             timing.joined_by.insert(stream);
         }
     }

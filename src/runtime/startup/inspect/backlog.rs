@@ -202,7 +202,12 @@ async fn check_table(
             date(rows.newest_ms)
         ),
         None => format!(
-            "to join them with the rows that it has now, set `.snapshot_until({})` on the Consumed of the table",
+            "to join them with the rows that it has now, {}set `.snapshot_until({})` on the Consumed of the table",
+            if timing.is_table {
+                ""
+            } else {
+                "read it with `builder.table`, and "
+            },
             rows.written_ms
         ),
     };

@@ -22,6 +22,8 @@ pub enum Awaited {
     LaggingPartition,
     /// The record is ahead of the wall clock.
     WallClock,
+    /// The record is ahead of its Kafka timestamp, and no other waits.
+    FastRecord,
     /// The application that `written_by` names has not reported the time.
     Application,
     Promotion,
@@ -99,6 +101,7 @@ impl fmt::Display for Awaited {
             Self::Bound(bound) => return write!(f, "a record waits for later ones, or until the bound of sort_within ({bound:?}) has passed"),
             Self::LaggingPartition => "its timestamps advance, but are far behind those of the others; let its producer catch up, or correct that clock",
             Self::WallClock => "the next record is ahead of this instance's clock; correct the clock of the instance or of the producer",
+            Self::FastRecord => "the next record is ahead of its Kafka timestamp, so it waits alone until its time; check the clock of its device",
             Self::Application => "check that it runs and makes progress; if its input is quiet, give it EventTime::close_when_idle",
             Self::Promotion => "a promotion has stopped the input; `millstream lag` shows its phase",
         })

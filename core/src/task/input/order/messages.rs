@@ -12,6 +12,8 @@ pub struct Horizon {
     pub ends: BTreeMap<TopicPartition, i64>,
     /// For each ordered topic, the number of tasks of each of its writers.
     pub writers: BTreeMap<Arc<str>, Vec<i32>>,
+    /// For each topic whose snapshot may still grow, the sum of the end offsets of all its partitions.
+    pub snapshots: BTreeMap<Arc<str>, i64>,
 }
 
 /// The current horizons. Each source partition is covered by exactly one of them.

@@ -32,7 +32,7 @@ pub(crate) use task::TaskOrder;
 pub use crate::task::{
     format::{
         HistoryPhase,
-        checkpoint::{fetched_below, has_checkpoint, processed_below, read_below, time_seen},
+        checkpoint::{fetched_below, has_checkpoint, processed_below, read_below, times_seen},
         stamp::{is_marker, stamp_time, unstamped},
     },
     output::Stamper,

@@ -71,6 +71,9 @@ impl SourceStamps {
         if pace.is_some_and(|pace| pace.observe(self.offset, timestamp, record.timestamp))
             && timestamp > self.watermark.time()
         {
+            if let Some(reached_ms) = self.pace.and_then(|pace| pace.reached_ms(record.timestamp)) {
+                self.watermark.pass(reached_ms);
+            }
             return self.in_time_order(timestamp);
         }
         let newest_ms = self.watermark.pass(timestamp);

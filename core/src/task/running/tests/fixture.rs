@@ -332,7 +332,7 @@ impl Driven {
         self.horizons.common = Horizon {
             time: ORIGIN_MS + time,
             ends: [(input(), end)].into(),
-            writers: BTreeMap::new(),
+            ..Horizon::default()
         };
         self.horizons.check = IdleCheck {
             looked_up_at: self.elapsed,

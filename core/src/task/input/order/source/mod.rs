@@ -168,12 +168,24 @@ impl OrderedSource {
         }
     }
 
+    /// Returns the time of the first held record, if only a fast one can be so far ahead of its partition.
+    pub(super) fn fast_record_ms(&self) -> Option<i64> {
+        let newest_ms = self.sorter.newest_ms();
+        (self.sorter.first_time()).filter(|time| (0..*time).contains(&newest_ms))
+    }
+
     /// Returns why the partition holds back a record with this time, and from when it is idle.
-    pub(super) fn awaited(&self, buffer: &Buffer, record_ms: Option<i64>) -> (Awaited, Option<Duration>) {
+    pub(super) fn awaited(
+        &self,
+        buffer: &Buffer,
+        record_ms: Option<i64>,
+        is_fast: bool,
+    ) -> (Awaited, Option<Duration>) {
         let is_ahead = self.watermark.rules().is_exact && record_ms.is_some_and(|ms| !self.watermark.is_trusted(ms));
         let is_unread = !buffer.lag_is_zero() || self.watermark.has_pending_horizon();
         match self.watermark.waits_for() {
             (Awaited::IdlePartition(_) | Awaited::Bound(_), _) if is_unread => (Awaited::End, None),
+            (Awaited::IdlePartition(_) | Awaited::Bound(_), _) if is_fast => (Awaited::FastRecord, None),
             (Awaited::IdlePartition(_) | Awaited::Bound(_), None) if is_ahead => (Awaited::WallClock, None),
             (Awaited::IdlePartition(_), _) if is_ahead && self.sorter.held() > 0 => (Awaited::WallClock, None),
             wait => wait,
@@ -192,6 +204,9 @@ impl OrderedSource {
     pub(super) fn follow(&mut self, buffer: &Buffer, horizon: &Horizon, wall_ms: i64) {
         let watermark = &mut self.watermark;
         watermark.set_wall_clock(wall_ms);
+        if let Some(size) = horizon.snapshots.get(&buffer.partition.topic) {
+            watermark.observe_snapshot_size(*size);
+        }
         let position = buffer.position.filter(|_| self.feed.has_position());
         if let Some((end, position)) = horizon.ends.get(&buffer.partition).zip(position) {
             watermark.apply_horizon((horizon.time, *end), position, self.sorter.sorted_ms());

@@ -129,6 +129,11 @@ impl OrderedSource {
         }
     }
 
+    fn reached_by_fast_head(&self, buffer: &Buffer) -> Option<i64> {
+        let pace = self.pace.filter(|_| self.is_head_fast)?;
+        pace.reached_ms(buffer.head()?.timestamp)
+    }
+
     /// Tells the journal the event time of a fetched record, unless it is too far ahead to advance a clock.
     pub(super) fn observe_event_time(&mut self, offset: i64, time: i64) {
         if let Some(journal) = &mut self.journal
@@ -310,6 +315,9 @@ impl OrderedSource {
             && let Some((timestamp, time)) = self.head_times(buffer, graph)?
         {
             let time = self.sorter.reread(time, offset, self.is_head_fast);
+            if let Some(reached_ms) = self.reached_by_fast_head(buffer) {
+                self.sorter.observe(reached_ms, false);
+            }
             (self.watermark).observe_reread(self.sorter.newest_ms(), self.sorter.highest_ms());
             if let Some(time) = time.filter(|_| buffer.head != Head::TooLarge) {
                 self.hold_head(buffer, time, timestamp)?;
@@ -381,6 +389,10 @@ impl OrderedSource {
     fn sort_head(&mut self, buffer: &mut Buffer, time: i64, timestamp: i64) -> Result<()> {
         if self.is_head_fast {
             self.watermark.observe_fast(time);
+            if let Some(reached_ms) = self.reached_by_fast_head(buffer) {
+                self.watermark.observe_held(reached_ms);
+                self.sorter.observe(reached_ms, false);
+            }
             // The first record of a partition may turn out to be like its neighbours.
             if let Some(head) = buffer.head().filter(|_| self.sorter.newest_ms() >= 0) {
                 self.warnings.on_fast((head.offset, timestamp));

@@ -117,6 +117,13 @@ impl TaskOrder {
         Some(self.published_ms)
     }
 
+    /// Returns the highest time without fast records, if a time from the future would hide it until that is due.
+    pub(crate) fn hidden_ms(&self, inputs: &[Input], wall_ms: i64) -> Option<i64> {
+        let sources = inputs.iter().filter_map(|input| input.order.source());
+        let times = sources.map(|source| source.watermark().newest_ms());
+        (self.published_ms > wall_ms).then(|| times.filter(|time| *time < self.published_ms).max())?
+    }
+
     /// Returns the highest time that upstream tasks are known to have seen.
     pub(crate) fn announced_ms(inputs: &[Input]) -> Option<i64> {
         let announced_ms = |input: &Input| match &input.order {
@@ -170,7 +177,7 @@ impl TaskOrder {
     fn expected_wait(&self, awaited: Awaited) -> Duration {
         let bound = match awaited {
             Awaited::Bound(bound) => Some(bound),
-            Awaited::Snapshot(_) => return Duration::MAX,
+            Awaited::Snapshot(_) | Awaited::FastRecord => return Duration::MAX,
             Awaited::IdlePartition(_) | Awaited::Task => {
                 self.topology.plan().order_plan().sort_bounds.values().copied().max()
             }
@@ -191,8 +198,10 @@ impl TaskOrder {
             .min();
         let upstream = self.topology.subtopologies().iter().find(|s| s.sinks.contains(topic));
         let upstream = upstream.filter(|_| matches!(&input.order, InputOrder::Merge(merge) if merge.is_ready()));
+        let mut sources = lane.inputs.iter().filter_map(|n| inputs[*n].order.source());
+        let is_fast = record_ms.is_some() && sources.any(|source| source.fast_record_ms() == record_ms);
         let (awaited, idle_from) = match input.order.source() {
-            Some(source) => source.awaited(&input.buffer, record_ms),
+            Some(source) => source.awaited(&input.buffer, record_ms, is_fast),
             None => (upstream.map_or(Awaited::End, |_| Awaited::Task), None),
         };
         let timing = self.topology.plan().order_plan().timing(topic);

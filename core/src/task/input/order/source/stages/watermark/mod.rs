@@ -5,7 +5,7 @@
 //! | `Idle` | The horizon | End offsets from after the wait show no newer timestamp, or its timestamps are in seconds |
 //! | `Advancing` | Its last record | Its highest timestamp rises. The wait is `max_delay`. |
 //! | `Sorting` | Its highest timestamp minus the bound | The same, or a record is within the bound. The wait is at least the bound. |
-//! | `Loading` | Nothing | Rows of its snapshot arrive, or the wall clock has not passed that. The wait is at least a second. |
+//! | `Loading` | Nothing | Rows of its snapshot arrive in any partition of the topic, or the wall clock has not passed that. The wait is at least a second. |
 //! | `Rereading` | The last record that left the sorter | A restart, until the held records are read again |
 //! | `Behind` | As when advancing or sorting | It is active and read to its end, but far behind the horizon |
 //! | `Reported` | What the application in `written_by` reports | Always, for such a source |
@@ -124,6 +124,7 @@ pub(in crate::task::input) struct Watermark {
     restamps_late_records: bool,
     /// The stamp time of the last such record, or -1. No later stamp is lower.
     floor: i64,
+    snapshot_size: Option<i64>,
 }
 
 impl Watermark {
@@ -165,6 +166,10 @@ impl Watermark {
 
     pub(crate) fn max_fetched_ms(&self) -> i64 {
         self.max_fetched_ms
+    }
+
+    pub(crate) fn newest_ms(&self) -> i64 {
+        self.newest_ms
     }
 
     pub(crate) fn complete_ms(&self) -> i64 {
@@ -225,6 +230,13 @@ impl Watermark {
 
     fn is_loading(&self) -> bool {
         self.rules.snapshot_ms.is_some() && self.newest_ms <= 0 && self.complete.reached < 0
+    }
+
+    /// A snapshot can be written one partition after the other, so a row in any of them shows that it continues.
+    pub(crate) fn observe_snapshot_size(&mut self, size: i64) {
+        if self.snapshot_size.replace(size) != Some(size) && self.is_loading() {
+            self.activity.on_progress();
+        }
     }
 
     fn active_state(&self) -> State {
