@@ -98,16 +98,26 @@ async fn an_unreadable_manifest_stops_the_start_until_its_topic_is_deleted() {
 /// Later releases must be able to read this exact text, and must find no topology change in it.
 #[tokio::test]
 async fn the_stored_format_is_stable() {
-    let (env, _) = run_first_version(GroupProtocol::Streams).await;
+    let (env, t) = run_first_version(GroupProtocol::Streams).await;
     let expected = concat!(
         r#"{"version":1,"manifest":{"generation":1,"stores":{"clicks":{"settings":{"kind":"windowed-aggregation","#,
         r#""values":{"store-type":"window","window-type":"time","window-size":"60000 ms","advance":"60000 ms","#,
         r#""emit":"on update","grace":"0 ms","retention":"60000 ms"}},"#,
         r#""changelog":{"topic":"shop-clicks-changelog","cleanup_policy":"compact,delete"},"on_disk":true,"#,
         r#""inputs":["in"],"partitioner":"producers","task_inputs":["in"],"sources":["in"],"tables":[],"#,
-        r#""delays_other_tasks":false}},"repartition_topics":[],"retired":{}}}"#,
+        r#""delays_other_tasks":false,"encodings":{"key":"text","value":"i64"}}},"#,
+        r#""repartition_topics":[],"retired":{}}}"#,
     );
     assert_eq!(manifests(&env)[0].1, expected);
+
+    // Releases up to 8dcc7d3c have written no encodings, so the next start adds them.
+    let generation = |number| expected.replace(r#""generation":1"#, &format!(r#""generation":{number}"#));
+    let released = generation(2).replace(r#","encodings":{"key":"text","value":"i64"}"#, "");
+    (env.cluster
+        .write(MANIFEST, StringSerde, StringSerde, [("released", released)]))
+    .unwrap();
+    assert_count_continues(&env, GroupProtocol::Streams, t).await;
+    assert_eq!(manifests(&env)[2].1, generation(3));
 }
 
 /// A cluster that calls a function before the start-up code creates a consumer or a producer. The function may fail.

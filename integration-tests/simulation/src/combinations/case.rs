@@ -119,7 +119,9 @@ impl Case<'_> {
     /// One exact topology in ten has only planned events.
     fn is_planned(&self) -> bool {
         let is_new = |mode: Mode| mode == Mode::Exact && self.seed - mode.first_seed() >= RECORDED_PER_MODE;
-        self.seed % 10 == 8 && Mode::of(self.seed).is_some_and(is_new) && !RECORDED_EXACT_SEEDS.contains(&self.seed)
+        self.seed % 10 == 8
+            && Mode::of(self.seed).is_some_and(is_new)
+            && !RECORDED_EXACT_SEEDS.contains(&(self.seed, super::RECORDED_EXACT_OPERATORS))
     }
 
     fn check_cost(&self, run: &Run, instances: usize) -> Result<(), String> {

@@ -57,8 +57,12 @@ fn crash_points(s: &mut Execution<'_>) -> ChaosResult {
         match trigger {
             Trigger::Load | Trigger::Restore => {}
             Trigger::Revoke => {
-                app.wait_until_running(0)?;
-                app.start(2, &[])?;
+                // An instance can be running before it has a task to lose. New results without the other one show that it has all.
+                if !app.take(1)?.stop(Duration::from_secs(20))? {
+                    s.outcome.violation("the other instance did not stop cleanly");
+                }
+                app.wait_for_results(app.sent().into_iter().max().unwrap_or(0) + 1)?;
+                app.start(1, &[])?;
             }
             Trigger::Stop => {
                 app.wait_until_running(0)?;
@@ -70,13 +74,6 @@ fn crash_points(s: &mut Execution<'_>) -> ChaosResult {
         }
         s.outcome.require_event(point, true);
         drop(app.take(0)?);
-        restart(app, 0)?;
-        if trigger == Trigger::Revoke {
-            let stopped = app.take(2)?.stop(Duration::from_secs(20))?;
-            if !stopped {
-                s.outcome.violation("the instance that had joined did not stop cleanly");
-            }
-        }
-        Ok(())
+        restart(app, 0)
     })
 }
