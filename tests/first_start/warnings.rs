@@ -247,7 +247,7 @@ async fn disorder_in_many_partitions_gets_one_warning_and_another_only_if_it_gro
         "{lines:#?}"
     );
     assert!(
-        lines[1].contains("seconds(18)") && lines[1].contains("count=180 "),
+        lines[1].contains("seconds(18)") && lines[1].ends_with("count=180"),
         "{lines:#?}"
     );
 }
