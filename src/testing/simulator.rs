@@ -50,7 +50,7 @@ pub(super) struct Plan {
     /// The topics that are tables, although they keep all records.
     tables: Vec<String>,
     /// The input topics whose old records are compacted.
-    compacted: Vec<String>,
+    pub(super) compacted: Vec<String>,
     pub(super) instances: usize,
     pub(super) standbys: usize,
     pub(super) topics: Vec<(String, i32)>,

@@ -125,7 +125,9 @@ impl Checker {
                 let topic_partition = partition_of(&watched.topic, partition);
                 let found = logs.get(&topic_partition).map_or(&[][..], Vec::as_slice);
                 let may_expire = plan.expiring.iter().any(|topic| **topic == *watched.topic);
-                let (has_gaps, mut rest) = (compacted && watched.topic.ends_with("-changelog"), seen.iter());
+                let is_compacted_input = plan.compacted.iter().any(|topic| **topic == *watched.topic);
+                let has_gaps = compacted && (watched.topic.ends_with("-changelog") || is_compacted_input);
+                let mut rest = seen.iter();
                 let is_intact = found == seen
                     || (may_expire && seen.ends_with(found))
                     || (has_gaps && found.iter().all(|kept| rest.any(|record| record == kept)));

@@ -71,7 +71,9 @@ impl<'a> Shift<'a> {
         let is_given = |name: &String| new.numbered.get(name).is_some_and(|own| own.generated.is_none());
         // Only names that differ in nothing but their numbers can belong to the same operator.
         let mut families: BTreeMap<String, [Vec<Resource<'a>>; 2]> = BTreeMap::new();
-        let old_names = old.stores.keys().chain(&old.repartition_topics);
+        // During a deployment, a streams group can add the names of yet another version.
+        let is_recorded = |name: &&String| old.numbered.is_empty() || old.numbered.contains_key(*name);
+        let old_names = old.stores.keys().chain(&old.repartition_topics).filter(is_recorded);
         for (side, name) in old_names
             .map(|name| (0, name))
             .chain(new.numbered.keys().map(|name| (1, name)))

@@ -115,7 +115,8 @@ impl Activity {
             self.resumed.0 = Duration::ZERO;
         }
         let lag_ms = millis(now) - newest_ms;
-        if complete_ms - newest_ms < RECOVERABLE_MS || complete_ms < 0 {
+        // A fast first record gives the partition no time, but that is not behind.
+        if complete_ms - newest_ms < RECOVERABLE_MS || complete_ms < 0 || (newest_ms < 0 && is_timely) {
             self.was_live |= newest_ms >= 0;
             if has_advanced || is_timely || (is_first && (newest_ms > complete_ms || complete_ms < 0)) {
                 (self.active_at, self.least_lag_ms) = (Some(now), None);

@@ -178,6 +178,14 @@ fn a_source_with_its_own_max_delay_is_awaited_for_that() {
 }
 
 #[test]
+fn a_fast_first_record_makes_a_partition_active_that_the_clock_has_passed() {
+    let mut watermark = watermark(Some(5 * WAIT));
+    watermark.promise(NOW_MS);
+    watermark.observe_fast(NOW_MS + 2_000);
+    assert_eq!(first_idle(&mut watermark, |_, _| ()), Some(5));
+}
+
+#[test]
 fn a_snapshot_is_awaited_while_it_arrives_and_until_its_time() {
     let idle_at = |snapshot_ms, last_row: u32| {
         let mut watermark = watermark(None);
