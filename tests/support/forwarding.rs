@@ -115,6 +115,7 @@ wrapper! {
         fn groups(timeout: Duration) -> Result<Vec<String>>;
         fn committed(group: &str, timeout: Duration) -> Result<Vec<OffsetToCommit>>;
         fn last_committed(group: &str, timeout: Duration) -> Result<Vec<OffsetToCommit>>;
+        fn has_open_transaction(transactional_id: &str, timeout: Duration) -> Result<bool>;
         fn commit(group: &str, offsets: &[OffsetToCommit], timeout: Duration) -> Result<()>;
         fn set_configs(group: &str, configs: &[(String, String)], timeout: Duration) -> Result<()>;
         fn delete(group: &str, timeout: Duration) -> Result<()>;

@@ -64,6 +64,9 @@ pub trait GroupAdmin: Send {
     /// Like [`committed`](Self::committed), but ignores open transactions.
     #[doc(hidden)]
     fn last_committed(&mut self, group: &str, timeout: Duration) -> Result<Vec<OffsetToCommit>>;
+    /// Returns whether the producer with this transactional ID has a transaction that it has not begun to end.
+    #[doc(hidden)]
+    fn has_open_transaction(&mut self, transactional_id: &str, timeout: Duration) -> Result<bool>;
     /// Commits offsets, and creates the group if necessary. Fails with `Migrated` if it has members.
     fn commit(&mut self, group: &str, offsets: &[OffsetToCommit], timeout: Duration) -> Result<()>;
     /// Sets the given group configs, named as on the broker, and keeps the others.

@@ -36,6 +36,10 @@ impl GroupAdmin for MemoryAdmin {
         self.request(|broker| Ok(broker.groups.committed(group)))
     }
 
+    fn has_open_transaction(&mut self, transactional_id: &str, _timeout: Duration) -> Result<bool> {
+        self.request(|broker| Ok(broker.transactions.open_ids().iter().any(|id| id == transactional_id)))
+    }
+
     fn commit(&mut self, group: &str, offsets: &[OffsetToCommit], _timeout: Duration) -> Result<()> {
         self.request(|broker| broker.commit_offsets(&GroupIdentity::non_member(group), offsets))
     }

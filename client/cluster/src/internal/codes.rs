@@ -58,6 +58,7 @@ pub const UNSTABLE_OFFSET_COMMIT: ErrorCode = 88;
 pub const THROTTLING_QUOTA_EXCEEDED: ErrorCode = 89;
 pub const PRODUCER_FENCED: ErrorCode = 90;
 pub const INCONSISTENT_TOPIC_ID: ErrorCode = 103;
+pub const TRANSACTIONAL_ID_NOT_FOUND: ErrorCode = 105;
 pub const FENCED_MEMBER_EPOCH: ErrorCode = 110;
 pub const STALE_MEMBER_EPOCH: ErrorCode = 113;
 pub const REBOOTSTRAP_REQUIRED: ErrorCode = 129;

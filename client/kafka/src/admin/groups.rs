@@ -3,14 +3,14 @@ use std::{collections::BTreeSet, time::Duration};
 
 use futures::FutureExt;
 use kafka_protocol::messages::{
-    DeleteGroupsRequest, DescribeGroupsRequest, GroupId, ListGroupsRequest, OffsetFetchRequest,
+    DeleteGroupsRequest, DescribeGroupsRequest, DescribeTransactionsRequest, GroupId, ListGroupsRequest, OffsetFetchRequest, TransactionalId,
 };
 use millstream_cluster::{
     ErrorClass, GroupAdmin, GroupDescription, GroupKind, GroupMember, GroupMembers, OffsetToCommit, Result,
     TopicPartition,
     internal::{
         GroupIdentity,
-        codes::{GROUP_ID_NOT_FOUND, NON_EMPTY_GROUP, UNSUPPORTED_VERSION},
+        codes::{GROUP_ID_NOT_FOUND, NON_EMPTY_GROUP, TRANSACTIONAL_ID_NOT_FOUND, UNSUPPORTED_VERSION},
     },
 };
 
@@ -19,7 +19,7 @@ use crate::{
     connection::{Connection, errors::malformed},
     pool::{
         Pool,
-        coordinator::find_coordinator,
+        coordinator::{find_coordinator, find_transaction_coordinator},
         errors::{Call, broker_error, no_streams_groups},
     },
     protocol::{describe, offsets, text},
@@ -28,6 +28,7 @@ use crate::{
 // The lowest and highest supported version of each API.
 const DELETE_GROUPS: (i16, i16) = (0, 2);
 const DESCRIBE_GROUPS: (i16, i16) = (0, 6);
+const DESCRIBE_TRANSACTIONS: (i16, i16) = (0, 0);
 const LIST_GROUPS: (i16, i16) = (0, 5);
 
 /// Describes a streams group. Returns `None` if there is no streams group with this ID.
@@ -172,6 +173,21 @@ async fn all_committed(pool: &mut Pool, group_id: &str, require_stable: bool) ->
     offsets.inspect_err(|_| pool.close_connection(&address))
 }
 
+async fn has_open_transaction(pool: &mut Pool, id: &str) -> Result<bool> {
+    let address = find_transaction_coordinator(pool, id).await?;
+    let request = DescribeTransactionsRequest::default().with_transactional_ids(vec![TransactionalId(text(id))]);
+    let response = pool.request(&address, &request, DESCRIBE_TRANSACTIONS).await?;
+    let found = (response.transaction_states.first()).ok_or_else(|| malformed("DescribeTransactions"))?;
+    match i32::from(found.error_code) {
+        0 => Ok(&*found.transaction_state == "Ongoing"),
+        TRANSACTIONAL_ID_NOT_FOUND => Ok(false),
+        code => {
+            let what = format!("description of the transaction of {id}");
+            Err(broker_error(Call::DescribeGroup, code, &what, None))
+        }
+    }
+}
+
 async fn commit(pool: &mut Pool, group_id: &str, offsets: &[OffsetToCommit]) -> Result<()> {
     let address = find_coordinator(pool, group_id).await?;
     let request = offsets::commit_request(&GroupIdentity::non_member(group_id), offsets);
@@ -224,6 +240,12 @@ impl GroupAdmin for WireAdmin {
     fn last_committed(&mut self, group: &str, timeout: Duration) -> Result<Vec<OffsetToCommit>> {
         self.run(timeout, group.to_owned(), |pool, group| {
             all_committed(pool, group, false).boxed()
+        })
+    }
+
+    fn has_open_transaction(&mut self, transactional_id: &str, timeout: Duration) -> Result<bool> {
+        self.run(timeout, transactional_id.to_owned(), |pool, id| {
+            has_open_transaction(pool, id).boxed()
         })
     }
 

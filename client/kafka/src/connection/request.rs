@@ -41,6 +41,7 @@ requests! {
     DeleteTopics: DeleteTopicsRequest -> DeleteTopicsResponse,
     DescribeConfigs: DescribeConfigsRequest -> DescribeConfigsResponse,
     DescribeGroups: DescribeGroupsRequest -> DescribeGroupsResponse,
+    DescribeTransactions: DescribeTransactionsRequest -> DescribeTransactionsResponse,
     EndTxn: EndTxnRequest -> EndTxnResponse,
     Fetch: FetchRequest -> FetchResponse,
     FindCoordinator: FindCoordinatorRequest -> FindCoordinatorResponse,

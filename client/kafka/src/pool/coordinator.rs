@@ -120,11 +120,19 @@ fn as_not_sent(error: ClusterError) -> ClusterError {
 }
 
 pub(crate) async fn find_coordinator(pool: &mut Pool, group_id: &str) -> Result<Address> {
+    find(pool, (coordinator::GROUP, group_id), "group").await
+}
+
+pub(crate) async fn find_transaction_coordinator(pool: &mut Pool, transactional_id: &str) -> Result<Address> {
+    find(pool, (coordinator::TRANSACTION, transactional_id), "transactional ID").await
+}
+
+async fn find(pool: &mut Pool, key @ (_, name): (i8, &str), kind: &str) -> Result<Address> {
     let broker_address = pool.any_broker().await?;
-    let response = request_coordinator(pool.connection_to(&broker_address).await?, group_id).await;
+    let response = request_coordinator(pool.connection_to(&broker_address).await?, key).await;
     let found = response.inspect_err(|_| pool.close_connection(&broker_address))?;
     if found.error_code != 0 {
-        let what = format!("finding the coordinator of group {group_id}");
+        let what = format!("finding the coordinator of {kind} {name}");
         return Err(broker_error(
             Call::FindCoordinator,
             found.error_code,
@@ -136,9 +144,9 @@ pub(crate) async fn find_coordinator(pool: &mut Pool, group_id: &str) -> Result<
     Ok((found.host.to_string(), port))
 }
 
-async fn request_coordinator(connection: &mut Connection, group_id: &str) -> Result<coordinator::CoordinatorInfo> {
+async fn request_coordinator(connection: &mut Connection, (key_type, key): (i8, &str)) -> Result<coordinator::CoordinatorInfo> {
     let version = connection.version::<coordinator::Request>(coordinator::VERSIONS)?;
-    let request = coordinator::request(version, coordinator::GROUP, group_id);
+    let request = coordinator::request(version, key_type, key);
     let response = connection.request(&request, (version, version)).await?;
     coordinator::from_response(version, response).ok_or_else(|| malformed("FindCoordinator"))
 }

@@ -10,6 +10,8 @@ pub(crate) const VERSIONS: (i16, i16) = (3, 4);
 const FIRST_VERSION_WITH_LISTS: i16 = 4;
 /// The key type of a group.
 pub(crate) const GROUP: i8 = 0;
+/// The key type of a transactional ID.
+pub(crate) const TRANSACTION: i8 = 1;
 
 pub(crate) fn request(version: i16, key_type: i8, key: &str) -> Request {
     let request = Request::default().with_key_type(key_type);

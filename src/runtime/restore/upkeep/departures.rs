@@ -4,7 +4,8 @@
 //! after `transaction_timeout` and up to 10 s more, which would dominate a failover with a short session timeout.
 //!
 //! Initializing a producer with the same transactional ID ends it at once. That is always safe: a member that has
-//! returned meanwhile is fenced, and recovers as after any lost transaction.
+//! returned meanwhile is fenced, and recovers as after any lost transaction. It would be an abort for every quick restart,
+//! though, so an ID without an open transaction is left alone.
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
@@ -96,9 +97,12 @@ impl Departures {
             .filter_map(|member| transactional_id_of(config, &member.id))
             .into_set();
         for id in self.members.difference(&members) {
+            if !self.groups.has_open_transaction(id, REQUEST_TIMEOUT).unwrap_or(true) {
+                continue;
+            }
             tracing::info!(
                 transactional_id = id,
-                "a member has left the group; ending any open transaction of it"
+                "a member has left the group; ending its open transaction"
             );
             let settings = ProducerConfig::new(&self.client_id, Some(id), config.transaction_timeout);
             let producer = cluster.producer(&settings, self.waker.clone())?;
