@@ -10,7 +10,7 @@ use crate::{
     cluster::{Cluster, Isolation, TopicPartition},
     error::Result,
     runtime::io::scan::BlockingScan,
-    task::order::is_marker,
+    task::order::{is_marker, stamp_time},
 };
 
 /// The timeout for reading the unprocessed records. If it expires, their offsets count as lag.
@@ -36,6 +36,33 @@ impl MarkerReader {
         if unread.iter().any(|(_, range)| range.end - range.start > MAX_MARKERS) {
             return Ok(false);
         }
+        self.read(cluster, application_id, unread, is_marker)
+    }
+
+    /// Returns `None` if there are only markers in these ranges. Otherwise it returns the time of the latest stamp among the
+    /// records that it could read in time, or -1.
+    pub(super) fn latest_record(
+        &mut self,
+        cluster: &dyn Cluster,
+        application_id: &str,
+        unread: &[(TopicPartition, Range<i64>)],
+    ) -> Result<Option<i64>> {
+        let mut latest = None;
+        let is_complete = self.read(cluster, application_id, unread, |value| {
+            latest = latest.max((!is_marker(value)).then(|| stamp_time(value).unwrap_or(-1)));
+            true
+        })?;
+        Ok(latest.or((!is_complete).then_some(-1)))
+    }
+
+    /// Returns whether all values were read in time, and `visit` has returned true for each.
+    fn read(
+        &mut self,
+        cluster: &dyn Cluster,
+        application_id: &str,
+        unread: &[(TopicPartition, Range<i64>)],
+        mut visit: impl FnMut(Option<&[u8]>) -> bool,
+    ) -> Result<bool> {
         let scan = match &mut self.scan {
             Some(scan) => scan,
             none => none.insert(BlockingScan::new(
@@ -50,7 +77,7 @@ impl MarkerReader {
         let deadline = Instant::now() + READ_TIMEOUT;
         let found = assigned.map(|()| {
             let read: Result<bool> = scan.read(&mut unread.to_vec(), READ_TIMEOUT, |_, batch| {
-                Ok(Instant::now() < deadline && batch.fetched().all(|record| is_marker(record.value)))
+                Ok(batch.fetched().all(|record| visit(record.value)) && Instant::now() < deadline)
             });
             // The records may have been purged since the offsets were read.
             read.unwrap_or(false)

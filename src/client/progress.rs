@@ -152,6 +152,21 @@ impl Progress {
         self.with_clients(|clients| self.measure_remaining(clients))
     }
 
+    /// Returns `None` if no record is in a repartition topic or held by an async operator. Otherwise it returns the time of the
+    /// latest stamp among the former, or -1.
+    pub(crate) fn in_flight(&self) -> Result<Option<i64>> {
+        self.with_clients(|clients| {
+            let (mut unread, offsets) = self.uncommitted(clients)?;
+            unread.retain(|(p, offsets)| !offsets.is_empty() && self.repartition_topics.contains(&*p.topic));
+            let latest = match unread.is_empty() {
+                true => None,
+                false if !self.is_ordered => Some(-1),
+                false => (clients.markers).latest_record(self.cluster.as_ref(), &self.application_id, &unread)?,
+            };
+            Ok(latest.or((held_records(&offsets) > 0).then_some(-1)))
+        })
+    }
+
     /// Returns the window results that a task has yet to emit, from the metadata of its committed offset. Returns
     /// `None` if the task has no time-based operator. If the metadata has no such entry yet, the windows count as open.
     fn pending(&self, offset: &OffsetToCommit) -> Option<Pending> {

@@ -40,7 +40,7 @@ pub enum ProcessingGuarantee {
 /// - A shorter grace period or time limit for held results that reach a window, join, `suppress`, timer or TTL. Call
 ///   `finish` in the previous version. A longer one is accepted once all instances have stopped.
 /// - With ordering, any change of how long results are held before a repartition topic, while instances run or
-///   repartition topics have unprocessed records. Let the application catch up, and stop it.
+///   repartition topics have unprocessed records. [Drain](crate::CloseOptions::drain) the application.
 /// - The removal of final results, `suppress`, an outer join or a join with a grace period that has unemitted results.
 ///   Stop the input and call `finish`, or delete the changelog.
 /// - A repartition topic that is added before a store whose keys it would move. Give it the previous partition count
@@ -164,6 +164,7 @@ pub struct StreamsConfig {
     pub(crate) missing_topic_timeout: Duration,
     pub(crate) expiring_outputs: Vec<String>,
     pub(crate) accepts_unchecked_topics: bool,
+    pub(crate) drains_on_close: bool,
     pub(crate) restore_batch_records: usize,
     pub(crate) rewind_stream_time: Option<i64>,
     pub(crate) move_state_from: Option<String>,
@@ -227,6 +228,7 @@ impl StreamsConfig {
             missing_topic_timeout: Duration::from_secs(10),
             expiring_outputs: Vec::new(),
             accepts_unchecked_topics: false,
+            drains_on_close: false,
             restore_batch_records: 1000,
             rewind_stream_time: None,
             move_state_from: None,
@@ -486,6 +488,14 @@ impl StreamsConfig {
     /// Prefer to grant the ACL `DESCRIBE_CONFIGS`. This setting is for a cluster that lacks that request.
     pub fn accept_unchecked_topics(mut self, yes: bool) -> Self {
         self.accepts_unchecked_topics = yes;
+        self
+    }
+
+    /// Makes every close of this instance [drain](crate::CloseOptions::drain), also on SIGTERM. Default: `false`.
+    ///
+    /// Set it only for the run before a change of repartition topics. While other instances continue, a drain cannot succeed.
+    pub fn drain_on_close(mut self, yes: bool) -> Self {
+        self.drains_on_close = yes;
         self
     }
 

@@ -1,6 +1,7 @@
 //! The running application: [`KafkaStreams`] and its builder.
 
 mod connectors;
+mod drain;
 mod finish;
 mod history;
 mod launch;
@@ -36,7 +37,7 @@ pub use crate::runtime::shared::stop_flags::UncaughtAction;
 /// boxed future, which is compiled here. Released programs can rely on those futures being `Send` and `Sync`.
 pub(crate) type SyncFuture<T> = std::pin::Pin<Box<dyn Future<Output = T> + Send + Sync>>;
 
-/// The part of the close timeout that a handover leaves for the last commit and for making the state durable.
+/// The part of the close timeout that a handover or a drain leaves for the last commit and for making the state durable.
 const STOP_AFTER_HANDOVER: Duration = Duration::from_secs(10);
 
 /// Options for closing an instance.
@@ -44,6 +45,7 @@ const STOP_AFTER_HANDOVER: Duration = Duration::from_secs(10);
 pub struct CloseOptions {
     timeout: Duration,
     remains_in_group: bool,
+    drains: bool,
 }
 
 impl Default for CloseOptions {
@@ -51,6 +53,7 @@ impl Default for CloseOptions {
         Self {
             timeout: Duration::from_secs(30),
             remains_in_group: false,
+            drains: false,
         }
     }
 }
@@ -72,6 +75,22 @@ impl CloseOptions {
     pub fn remain_in_group(mut self) -> Self {
         self.remains_in_group = true;
         self
+    }
+
+    /// Stops reading the source topics, and first processes all records in repartition topics and async operators. The next
+    /// version may then have other repartition topics. The producers of the source topics need not stop, and windows stay open.
+    ///
+    /// Close all instances at the same time, each with this option or with [`StreamsConfig::drain_on_close`]. The drain can take
+    /// the timeout less 10 s, or half the timeout if that is more. If records remain, the instance closes cleanly all the same,
+    /// and returns a `Timeout` error.
+    pub fn drain(mut self) -> Self {
+        self.drains = true;
+        self
+    }
+
+    /// Returns the time for a handover or a drain.
+    fn preparation_timeout(self) -> Duration {
+        self.timeout - (self.timeout / 2).min(STOP_AFTER_HANDOVER)
     }
 }
 
@@ -277,16 +296,23 @@ impl KafkaStreams {
     /// state of its tasks. It waits for at most the timeout less 10 s, or half the timeout if that is more.
     ///
     /// # Errors
-    /// The error that had stopped the instance, or `Timeout` if closing took too long.
+    /// The error that had stopped the instance, or `Timeout` if closing took too long or a [drain](CloseOptions::drain) has left records.
     pub async fn close(self, options: CloseOptions) -> Result<()> {
         self.closing(options).await
     }
 
-    fn closing(mut self, options: CloseOptions) -> SyncFuture<Result<()>> {
+    fn closing(self, options: CloseOptions) -> SyncFuture<Result<()>> {
+        let drains = options.drains || self.handle.running().is_ok_and(|running| running.config.drains_on_close);
+        match drains && !options.timeout.is_zero() {
+            true => Box::pin(self.drain_and_close(options)),
+            false => self.stop(options, !options.remains_in_group),
+        }
+    }
+
+    fn stop(mut self, options: CloseOptions, may_hand_over: bool) -> SyncFuture<Result<()>> {
         Box::pin(async move {
-            let handover_timeout = options.timeout - (options.timeout / 2).min(STOP_AFTER_HANDOVER);
             let hands_over =
-                !options.remains_in_group && !options.timeout.is_zero() && self.instance.hand_over(handover_timeout);
+                may_hand_over && !options.timeout.is_zero() && self.instance.hand_over(options.preparation_timeout());
             if !hands_over {
                 self.state.transition_to(State::PendingShutdown);
             }
@@ -403,6 +429,7 @@ impl KafkaStreamsBuilder {
         transaction_timeout(timeout: Duration);
         rebalance_timeout(timeout: Duration);
         startup_timeout(timeout: Duration);
+        drain_on_close(yes: bool);
         missing_topic_timeout(timeout: Duration);
         accept_expired_results(topic: impl Into<String>);
         accept_unchecked_topics(yes: bool);

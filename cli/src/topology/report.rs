@@ -89,8 +89,8 @@ fn advice(diff: &Diff) -> String {
         text += &format!("  {store}\n    is not in the new version; if the store was renamed, give it this name\n");
         if let Some(operator) = store.strip_suffix(HELD_RECORDS) {
             text += &format!(
-                "    the records that the async operator {operator} holds would be dropped; stop the input and wait until \
-                 millstream_async_held_records is 0\n"
+                "    the records that the async operator {operator} holds would be dropped; close the previous version \
+                 with CloseOptions::drain, or the setting drain_on_close\n"
             );
         }
     }

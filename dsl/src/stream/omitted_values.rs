@@ -17,8 +17,8 @@ use crate::{
 /// This is neither text, JSON nor a number.
 const PLACEHOLDER: &[u8] = b"\xc1count";
 
-const LACKS_VALUE: &str = "the record has no value, because it was written when its topic fed only counts; stop all \
-    instances, let the previous version process the topic, and then deploy this one";
+const LACKS_VALUE: &str = "the record has no value, because it was written when its topic fed only counts; run the \
+    previous version, close it with CloseOptions::drain, and then deploy this one";
 
 /// Other serdes may change headers, define their own nulls, or panic at bytes that they have not written.
 fn is_built_in<V>(serde: &dyn Serde<V>) -> bool {

@@ -35,7 +35,7 @@ pub(super) fn describe(c: &StreamsConfig) -> String {
     format!(
         "{c:?} {:?} {:?} {:?} {:?} {:?} {:?} {:?} {:?} {:?} {handlers:?}",
         c.startup_timeout,
-        (c.missing_topic_timeout, &c.expiring_outputs, c.accepts_unchecked_topics),
+        (c.missing_topic_timeout, &c.expiring_outputs, c.accepts_unchecked_topics, c.drains_on_close),
         (
             c.restore_batch_records,
             c.rewind_stream_time,
@@ -156,6 +156,7 @@ const NATIVE_SETTINGS: [(&str, &str); 37] = [
     ("transaction_timeout", "20 s"),
     ("rebalance_timeout", "90s"),
     ("startup_timeout", "7s"),
+    ("drain_on_close", "true"),
     ("missing_topic_timeout", "8s"),
     ("accept_expired_results", "alerts, scores"),
     ("accept_unchecked_topics", "true"),
@@ -188,6 +189,7 @@ fn native_config() -> StreamsConfig {
         .accept_expired_results("alerts")
         .accept_expired_results("scores")
         .accept_unchecked_topics(true)
+        .drain_on_close(true)
         .topology_changes(TopologyChanges::Never)
         .join_kafka_streams(true)
         .client(Client::Native)

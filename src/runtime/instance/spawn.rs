@@ -89,6 +89,12 @@ impl ThreadControls {
         self.request_commit();
     }
 
+    /// Stops the sources, except for the records up to this time that an ordered repartition topic may wait for.
+    pub(crate) fn drain_until(&self, time_ms: i64) {
+        self.stop.drain_until(time_ms);
+        self.request_commit();
+    }
+
     pub(crate) fn set_finishing(&self, is_finishing: bool) {
         self.stop.set_finishing(is_finishing);
     }

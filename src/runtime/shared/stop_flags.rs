@@ -1,6 +1,6 @@
 //! Requests from an instance to its stream threads, and the action after a thread's failure.
 
-use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, AtomicUsize, Ordering::SeqCst};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU32, AtomicU64, AtomicUsize, Ordering::SeqCst};
 
 /// The action to take when a stream thread fails.
 #[doc(alias = "StreamThreadExceptionResponse")]
@@ -36,6 +36,9 @@ pub(crate) struct StopFlags {
     finished_stages: AtomicU32,
     /// Whether `KafkaStreams::finish` is in progress, so that the input has ended.
     is_finishing: AtomicBool,
+    is_draining: AtomicBool,
+    /// The time up to which ordered tasks continue during a drain.
+    drain_until_ms: AtomicI64,
 }
 
 impl StopFlags {
@@ -77,6 +80,16 @@ impl StopFlags {
 
     pub(in crate::runtime) fn is_finishing(&self) -> bool {
         self.is_finishing.load(SeqCst)
+    }
+
+    pub(crate) fn drain_until(&self, time_ms: i64) {
+        self.drain_until_ms.fetch_max(time_ms, SeqCst);
+        self.is_draining.store(true, SeqCst);
+    }
+
+    /// Returns the time up to which ordered tasks continue, if the instance is draining.
+    pub(in crate::runtime) fn drains_until(&self) -> Option<i64> {
+        (self.is_draining.load(SeqCst)).then(|| self.drain_until_ms.load(SeqCst))
     }
 
     pub(crate) fn pause(&self, is_paused: bool) {

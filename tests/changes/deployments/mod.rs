@@ -1,5 +1,6 @@
 //! Deploys changed versions of an application: each change keeps the state, or is rejected with a remedy that works.
 
+mod draining;
 mod dry_run;
 mod empty_groups;
 mod guarantees;

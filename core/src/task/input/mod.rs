@@ -44,6 +44,7 @@ pub(crate) struct Inputs {
     order: Option<Box<TaskOrder>>,
     /// Without ordering, the time of the only input, while another application follows it.
     observed_source: Option<Box<order::Watermark>>,
+    is_draining: bool,
 }
 
 impl Inputs {
@@ -70,6 +71,7 @@ impl Inputs {
             placement,
             order: None,
             observed_source: None,
+            is_draining: false,
         }
     }
 

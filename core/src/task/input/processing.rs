@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::{Buffer, Inputs, deliver::process_head, readiness::Readiness};
-use crate::{dsl::internal::TaskGraph, error::Result, task::operators::Operators};
+use crate::{dsl::{engine::TopicRef, internal::{Stamp, TaskGraph}}, error::Result, task::operators::Operators};
 
 impl Inputs {
     /// Returns the number of processed records, and when to call again even if no record arrives.
@@ -14,6 +14,10 @@ impl Inputs {
         now: Duration,
         should_continue: impl FnMut(&TaskGraph) -> bool,
     ) -> Result<(usize, Option<Duration>)> {
+        let max = match self.is_draining && self.order.is_none() {
+            true => max.min(self.repartitioned_records(&ops.graph)),
+            false => max,
+        };
         let done = match (&mut self.all[..], &mut self.order) {
             ([], _) => 0,
             (inputs, Some(order)) => order.process(inputs, ops, max, should_continue)?,
@@ -23,6 +27,24 @@ impl Inputs {
             _ => return self.process_by_time(ops, max, now, should_continue),
         };
         Ok((done, None))
+    }
+
+    /// From now on, takes only those source records that precede records of repartition topics. Their order stays as it is.
+    ///
+    /// Without ordering, that concerns this task's own inputs. With it, a record anywhere in the application can wait for this
+    /// task, so the caller passes the time of the latest one.
+    pub(crate) fn drain_until(&mut self, time_ms: i64) {
+        self.is_draining = true;
+        self.all.iter_mut().for_each(|input| input.pacing.until = None);
+        if let Some(order) = &mut self.order {
+            order.last = Stamp::after(time_ms).previous();
+        }
+    }
+
+    fn repartitioned_records(&self, graph: &TaskGraph) -> usize {
+        let buffers = self.all.iter().map(|input| &input.buffer);
+        let repartitioned = buffers.filter(|buffer| matches!(buffer.topic(graph), Some(TopicRef::Internal(_))));
+        repartitioned.map(Buffer::len).sum()
     }
 
     /// The fast path for a single input, which needs no record selection.

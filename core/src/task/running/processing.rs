@@ -33,6 +33,12 @@ impl Task {
         }
     }
 
+    /// Processes only what it takes to empty the application's repartition topics. `time_ms` is the time of the latest stamp
+    /// in them, or -1.
+    pub fn drain_until(&mut self, time_ms: i64) {
+        self.inputs.drain_until(time_ms);
+    }
+
     /// Returns the lowest timestamp among the next records of the task's inputs.
     pub fn next_timestamp(&mut self) -> Result<Option<i64>> {
         self.inputs.next_timestamp(&self.ops)

@@ -99,8 +99,8 @@ impl<K: 'static, V: 'static> Carrier<K, V> {
 
 #[cold]
 fn changed_stream(node: &Arc<str>) -> Box<ProcessError> {
-    let message = "the record was waiting in an internal topic when a deployment changed the operators upstream; let the \
-                   previous version catch up first";
+    let message = "the record was waiting in an internal topic when a deployment changed the operators upstream; first close \
+                   the previous version with CloseOptions::drain";
     ProcessError::new(ProcessErrorKind::Other, node, message)
 }
 

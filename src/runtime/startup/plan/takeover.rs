@@ -35,7 +35,8 @@ pub(super) fn check(review: &Review<'_>, plan: &mut Plan) -> Known {
             {
                 let message = format!(
                     "the earlier application's topic {topic} is not used: its unprocessed records would be skipped \
-                     ({found}). Remedy: keep its name, or stop the input and let that application process them"
+                     ({found}). Remedy: keep its name, or first take over with a topology that has it, and close that \
+                     with CloseOptions::drain"
                 );
                 plan.rejections.push(changed(message).advised(OVERRIDE_ADVICE));
             }

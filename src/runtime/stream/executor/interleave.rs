@@ -93,6 +93,11 @@ impl Interleaving {
         self.groups.len()
     }
 
+    /// From now on, each task takes its turn alone.
+    pub(super) fn end(&mut self) {
+        self.groups.clear();
+    }
+
     pub(super) fn includes(&self, task: TaskId) -> bool {
         self.groups.contains_key(&task.subtopology)
     }

@@ -95,7 +95,15 @@ impl TaskExecutor {
 
     fn begin_round(&mut self, manager: &mut TaskManager, now: Now, allows_sleep: bool) {
         self.output.wall_ms.set(now.wall_ms);
+        let drain = self.cx.stop.drains_until();
+        if drain.is_some() {
+            // A task that has stopped would hold back the others.
+            self.interleaving.end();
+        }
         for task in manager.running_mut() {
+            if let Some(time_ms) = drain {
+                task.drain_until(time_ms);
+            }
             if !allows_sleep || !task.is_asleep() {
                 task.wake(now.elapsed);
             }

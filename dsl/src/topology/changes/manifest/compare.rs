@@ -9,6 +9,8 @@ use crate::ordered::IntoOrdered;
 const FINISH: &str = "stop the input and call KafkaStreams::finish in the previous version (it closes all windows, so further \
     records are late until event time has advanced by the longest window and its grace period)";
 
+const DRAIN: &str = "close all instances of the previous version with CloseOptions::drain, or the setting drain_on_close";
+
 const KEEP_NAME: &str = "its name has shifted, so keep it with keep_names";
 
 /// One difference between two versions.
@@ -122,7 +124,7 @@ pub fn compare(old: &Manifest, new: &Manifest) -> Vec<Change> {
             "its unprocessed records would be skipped",
             match shift.renames(topic) {
                 true => KEEP_NAME,
-                false => "stop the input and let the previous version process them",
+                false => DRAIN,
             },
         );
         add(
@@ -181,7 +183,7 @@ fn needed_values<'a>(old: &'a Manifest, new: &'a Manifest) -> impl Iterator<Item
         verdict: rejected(
             Risk::UnreadRecords,
             "its unprocessed records may have no values, and the first such record would stop the application",
-            "stop the input and let the previous version process them",
+            DRAIN,
         ),
     })
 }
@@ -233,7 +235,7 @@ fn in_flight_verdict() -> Verdict {
     rejected(
         Risk::RecordsInFlight,
         "the operators after a repartition topic would see results out of order or late",
-        "stop the input, let the previous version catch up, and stop all its instances",
+        DRAIN,
     )
 }
 
@@ -305,7 +307,7 @@ impl NamedStore<'_> {
             let (risk, drain) = match kind {
                 Kind::HeldRecords => (
                     Risk::HeldRecords,
-                    "stop the input and let the previous version catch up",
+                    DRAIN,
                 ),
                 Kind::Timers => (Risk::PendingRows, "let the previous version fire or cancel them"),
                 _ => (Risk::PendingRows, FINISH),

@@ -40,6 +40,8 @@ pub(crate) struct TaskOrder {
     published_ms: i64,
     /// The wall-clock time, if `rewind_stream_time` is set. Later stamps are not used to advance the clocks.
     max_trusted_ms: Option<i64>,
+    /// No later record or due work is processed. Only a drain sets it.
+    pub(in crate::task::input) last: Stamp,
     warm_start: Option<history::WarmStart>,
     history_phase: Option<HistoryPhase>,
     version: Option<version::TaskVersion>,
@@ -57,7 +59,7 @@ impl TaskOrder {
     /// they stay in the future. The clock then follows the timestamp of the next record instead of its stamp.
     #[inline(always)]
     fn clock_limit(&self, lane: &Lane, outlook: &LaneOutlook, inputs: &[Input]) -> Stamp {
-        let limit = outlook.limit(self.slack_ms);
+        let limit = outlook.limit(self.slack_ms).min(self.last);
         let Some(wall_ms) = self.max_trusted_ms.filter(|wall_ms| limit.time() > *wall_ms) else {
             return limit;
         };
@@ -114,6 +116,7 @@ impl Inputs {
             collector: collector.clone(),
             published_ms: -1,
             max_trusted_ms: is_rewound.then_some(wall_ms),
+            last: Stamp::MAX,
             warm_start: None,
             history_phase: self.all.iter().filter_map(|input| input.metadata().history_phase).max(),
             version: None,
@@ -141,7 +144,8 @@ impl TaskOrder {
                 let outlook = lane.outlook(inputs, &ops.graph)?;
                 let (graph, head) = (&ops.graph, outlook.head);
                 let due = lane.due_until(|| self.clock_limit(lane, &outlook, inputs));
-                let may_proceed = done < max && outlook.may_proceed(self.slack_ms) && !lane.is_paused_at(head.stamp);
+                let is_paused = lane.is_paused_at(head.stamp) || head.stamp > self.last;
+                let may_proceed = done < max && outlook.may_proceed(self.slack_ms) && !is_paused;
                 let record = may_proceed.then_some((head.stamp, lane.number));
                 let has_run = graph.run_due_or_enter(due, record, &mut || should_continue(graph));
                 let has_run = has_run.map_err(|e| ops.failure(*e))?;
