@@ -156,15 +156,7 @@ fn verdicts(new: &Program, switch: &Switch) -> Vec<String> {
         );
     };
     let mut lines = Vec::from_iter(plan.findings.iter().map(ToString::to_string));
-    let is_checked = plan
-        .findings
-        .iter()
-        .all(|found| found.verdict != Verdict::Unchecked || !found.output.is_empty());
-    for (output, own) in paths
-        .outputs
-        .iter()
-        .filter(|(output, _)| is_checked && !output.is_empty())
-    {
+    for (output, own) in paths.outputs.iter().filter(|(output, _)| !output.is_empty()) {
         if plan.findings.iter().any(|found| found.output == *output) {
             continue;
         }

@@ -10,7 +10,7 @@ use crate::{
         scan::{BlockingScan, Ranges},
         writer::SourceRecord,
     },
-    task::order::version::{Entry, EntryKind, TRAILER, journal_topic},
+    task::order::version::{Entry, EntryKind, LateClock, TRAILER, journal_topic},
 };
 
 const CLIENT_ID: &str = "millstream-replay";
@@ -52,6 +52,7 @@ pub struct JournalInput {
     /// The partition and the journal offset of the last row.
     last: (i32, i64),
     refuses_gaps: bool,
+    wait_ms: i64,
 }
 millstream_dsl::internal::opaque_debug!(JournalInput { topic });
 
@@ -59,7 +60,7 @@ millstream_dsl::internal::opaque_debug!(JournalInput { topic });
 struct Fetched {
     record: SourceRecord,
     offset: i64,
-    clock: Option<i64>,
+    clock: Option<LateClock>,
 }
 
 impl JournalInput {
@@ -88,6 +89,7 @@ impl JournalInput {
             fetched: VecDeque::new(),
             last: (0, 0),
             refuses_gaps: false,
+            wait_ms: 0,
         };
         input.scan.throttling = cluster.throttling();
         input.restart()?;
@@ -154,8 +156,8 @@ impl Input for JournalInput {
     type Key = Vec<u8>;
     type Value = Vec<u8>;
 
-    fn refuse_gaps(&mut self, refuses: bool) {
-        self.refuses_gaps = refuses;
+    fn adapt(&mut self, refuses_gaps: bool, wait: std::time::Duration) {
+        (self.refuses_gaps, self.wait_ms) = (refuses_gaps, crate::clock::millis(wait));
     }
 
     fn next_row(&mut self) -> std::result::Result<Option<Row<Vec<u8>, Vec<u8>>>, InputError> {
@@ -165,6 +167,9 @@ impl Input for JournalInput {
         let Some(Fetched { record, offset, clock }) = self.fetched.pop_front() else {
             return Ok(None);
         };
+        let clock = clock
+            .filter(|clock| clock.applies_with(self.wait_ms))
+            .map(|clock| clock.ms);
         let mut row = Row::new(record.key, record.value, record.timestamp);
         (row.partition, row.clock, self.last) = (Some(record.partition), clock, (record.partition, offset));
         for (name, value) in record

@@ -68,9 +68,9 @@ pub trait Input: Send + 'static {
     /// The type of the values.
     type Value: 'static;
 
-    /// Tells the input whether the topology rejects missing history.
+    /// Tells the input whether the topology rejects missing history, and how long it waits for a partition of the source.
     #[doc(hidden)]
-    fn refuse_gaps(&mut self, _refuses: bool) {}
+    fn adapt(&mut self, _refuses_gaps: bool, _wait: std::time::Duration) {}
 
     /// Returns the next row, or `None` at the end.
     ///

@@ -86,7 +86,10 @@ pub(crate) struct Source {
 impl Source {
     /// Fails if the topology does not read the topic, or reads it with other types.
     pub(crate) fn new<I: Input>(topology: &Topology, topic: &str, mut input: I) -> Result<Self> {
-        input.refuse_gaps(topology.plan().refuses_missing_history());
+        input.adapt(
+            topology.plan().refuses_missing_history(),
+            topology.plan().wait_for(topic),
+        );
         let mut sources = topology.plan().source_topics();
         sources.retain(|source| source.serdes.is_some());
         let pattern = Patterns::new(topology, "")?

@@ -302,7 +302,11 @@ impl KafkaStreams {
     }
 
     fn closing(self, options: CloseOptions) -> SyncFuture<Result<()>> {
-        let drains = options.drains || self.handle.running().is_ok_and(|running| running.config.drains_on_close);
+        let drains = options.drains
+            || self
+                .handle
+                .running()
+                .is_ok_and(|running| running.config.drains_on_close);
         match drains && !options.timeout.is_zero() {
             true => Box::pin(self.drain_and_close(options)),
             false => self.stop(options, !options.remains_in_group),

@@ -73,10 +73,7 @@ impl<'a> Sides<'a> {
         }
         let mut outputs = BTreeMap::new();
         for topic in topics {
-            let has_rows = follower
-                .follows
-                .as_ref()
-                .is_some_and(|follows| follows.tables.contains(&topic));
+            let has_rows = follower.follows.is_some() && follower.rows.contains_key(&topic);
             let is_table = has_rows || args.table.contains(&topic);
             outputs.insert(
                 topic,

@@ -49,6 +49,8 @@ pub struct OutputPaths {
     pub keeps_keys: bool,
     /// If the results are the updates of one windowed aggregation, the hold that its final results would have.
     pub updated_windows: Option<Hold>,
+    /// Whether two branches have the same windows or joins with different delays, so that a function can choose between them.
+    pub has_twin_delays: bool,
     /// Whether records in windows, joins or buffers await others, so that only event time can end their effect.
     pub has_windows: bool,
     /// The changelogs of the timers upstream, without the application ID.
@@ -244,6 +246,7 @@ impl TopologyData {
                 .filter(|_| path().all(|node| node.topic_kind().is_none())),
             keeps_keys: !path().any(changes_keys),
             updated_windows,
+            has_twin_delays: self.has_twin_delays(&upstream),
             has_windows: !holds.is_empty() || timings().any(|(_, timing)| timing.span != Span::Fixed(0)),
             holds,
             timers: Vec::from_iter(timers.filter_map(|store| Some(store.define().changelog?.name.to_string()))),
@@ -253,6 +256,20 @@ impl TopologyData {
                 .any(|topic| self.history.journal.partitioned_outputs.contains(topic.name())),
             reads_current_rows: upstream.iter().any(|n| self.reads_current_rows(&nodes[*n])),
         }
+    }
+
+    fn has_twin_delays(&self, upstream: &BTreeSet<usize>) -> bool {
+        let clock = |n: &usize| {
+            let (timing, delay) = (timing(&self.nodes[*n])?, self.hold_of(*n).map(|hold| hold.total_ms()));
+            let length_ms = timing.span.ms()?.saturating_sub(timing.grace_ms);
+            Some((*n, &timing.store, (length_ms, timing.shape), delay))
+        };
+        let clocks = Vec::from_iter(upstream.iter().filter_map(clock));
+        let mut pairs = clocks.iter().flat_map(|a| clocks.iter().map(move |b| (a, b)));
+        pairs.any(|((a, store, kind, delay), (b, other_store, other_kind, other_delay))| {
+            let are_twins = a < b && store != other_store && kind == other_kind && delay != other_delay;
+            are_twins && !with_upstream(&self.nodes, *b).contains(a)
+        })
     }
 
     fn reads_current_rows(&self, node: &Node) -> bool {

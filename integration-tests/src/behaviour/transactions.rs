@@ -112,10 +112,14 @@ pub fn a_second_producer_fences_the_first(cluster: &dyn Cluster, names: &TestNam
     create_topics(cluster, &[(names.topic("t"), 1)])?;
     let partition = names.partition("t", 0);
     let id = names.transactional_id("p");
+    let mut groups = cluster.group_admin("behaviour")?;
+    assert!(!groups.has_open_transaction(&id, LIMIT)?, "the ID is unknown");
     let mut first = transactional(cluster, &id, LIMIT)?;
+    assert!(!groups.has_open_transaction(&id, LIMIT)?, "none has begun");
     first.begin_transaction()?;
     send(&mut *first, &partition, "k", "zombie")?;
     flush(&mut *first)?;
+    assert!(groups.has_open_transaction(&id, LIMIT)?);
 
     let mut second = transactional(cluster, &id, LIMIT)?;
     wait_for_end(cluster, &partition, 2)?;
@@ -133,6 +137,7 @@ pub fn a_second_producer_fences_the_first(cluster: &dyn Cluster, names: &TestNam
     wait_for_end(cluster, &partition, 4)?;
     let (seen, _) = read_all(cluster, COMMITTED, &partition)?;
     assert_eq!(texts(&seen), ["heir"]);
+    assert!(!groups.has_open_transaction(&id, LIMIT)?, "both have ended");
     Ok(())
 }
 

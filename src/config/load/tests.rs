@@ -35,7 +35,12 @@ pub(super) fn describe(c: &StreamsConfig) -> String {
     format!(
         "{c:?} {:?} {:?} {:?} {:?} {:?} {:?} {:?} {:?} {:?} {handlers:?}",
         c.startup_timeout,
-        (c.missing_topic_timeout, &c.expiring_outputs, c.accepts_unchecked_topics, c.drains_on_close),
+        (
+            c.missing_topic_timeout,
+            &c.expiring_outputs,
+            c.accepts_unchecked_topics,
+            c.drains_on_close
+        ),
         (
             c.restore_batch_records,
             c.rewind_stream_time,

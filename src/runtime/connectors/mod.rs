@@ -35,3 +35,4 @@ mod writers;
 pub(crate) use caught_up::CatchUp;
 pub(crate) use runner::ConnectorRunner;
 pub(crate) use setup::{ConnectorSetup, DeclaredConnectors};
+pub(in crate::runtime) use sink_offset::lacks_stored_offset;

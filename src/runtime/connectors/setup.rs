@@ -263,6 +263,12 @@ impl ConnectorSetup {
             .any(|sink| sink.endpoint.topic == topic && sink.options.adapter.keeps_last_value())
     }
 
+    /// Returns the group and the topic of each sink that keeps last values, if it belongs to this service.
+    pub(crate) fn last_value_sinks(&self, service: &str) -> impl Iterator<Item = (String, &String)> {
+        let sinks = self.sinks.iter().filter(|sink| sink.options.adapter.keeps_last_value());
+        sinks.map(move |sink| (format!("{service}-sink-{}", sink.endpoint.name), &sink.endpoint.topic))
+    }
+
     pub(crate) fn has_sources(&self) -> bool {
         !self.sources.is_empty()
     }

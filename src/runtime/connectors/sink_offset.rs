@@ -43,6 +43,12 @@ fn field(committed: &OffsetToCommit, index: usize) -> Option<&str> {
         .filter(|text| !text.is_empty())
 }
 
+/// Returns whether the sink has written records to a target that stores no offset.
+pub(in crate::runtime) fn lacks_stored_offset(committed: &OffsetToCommit) -> bool {
+    let offset = SinkOffset::from_committed(committed);
+    offset.written > 0 && !offset.is_stored
+}
+
 /// Returns the group that the sink had before the state moved to another application. The target knows it by that name.
 pub(super) fn first_group(committed: &OffsetToCommit) -> Option<&str> {
     field(committed, 3)

@@ -60,7 +60,7 @@ impl Calls {
         // An earlier call can have a generated name that now belongs to another operator.
         let after = Cut::common(switch)
             .clock
-            .max(log.service.version(&switch.to)?.calls_after.unwrap_or(-1));
+            .max(log.service.version(&switch.to)?.calls_after);
         // The tasks have promised all stamps up to that of the drain.
         let stamp = Stamp::from_parts(switch.clock + 1, switch.step.unsigned_abs());
         let (first_replies, now_ms) = (replies.by_token(), log.timer.now().wall_ms);

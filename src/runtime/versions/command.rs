@@ -137,13 +137,11 @@ impl Request {
                 service.retire(&other.to, format!("the forced promotion of {to} has replaced its own"));
             }
         }
-        let Some(follows) = follows.filter(|follows| follows.version == from) else {
+        if follows.is_none_or(|follows| follows.version != from) {
             return Err(rejection(format!(
                 "{to} does not follow the live version {from}; first promote the version that it follows"
             )));
-        };
-        // An earlier release keeps only the rows of the tables that it had when it began to follow.
-        let published_tables = program.paths.map_or(follows.tables, |_| program.tables);
+        }
         let saved_tables = match self.force {
             None => service.version(&from)?.program.tables.clone(),
             Some(_) => Vec::new(),
@@ -160,12 +158,13 @@ impl Request {
             accepts_doubt: self.accepts_doubt,
             copies_replies,
             saved_tables,
-            published_tables,
+            published_tables: program.tables,
             expires_ms: now_ms.saturating_add(i64::try_from(self.timeout.as_millis()).unwrap_or(i64::MAX)),
             drained_offsets: 0,
             clock: 0,
             retimed: None,
             old_clock: None,
+            own_clock: None,
             finished_until: [None; 2],
             remains: None,
             in_doubt_from: None,

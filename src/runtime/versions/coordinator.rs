@@ -8,7 +8,7 @@ use super::{
     log::Log,
     plan::{Cut, Plan, retimed_source},
     progress::Progress,
-    service::{Follows, InDoubt, Phase, Rows, Service, Switch, Version, rejection},
+    service::{Effect, Follows, InDoubt, Phase, Rows, Service, Switch, Version, rejection},
     sorted_sources::SortedSources,
     wait::Wait,
 };
@@ -218,6 +218,7 @@ impl Coordinator<'_> {
         }
         self.event_times.compare_recent(&mut self.log, &self.old).await?;
         self.compare_event_times(switch).await?;
+        switch.own_clock = self.new.clocks().max().filter(|clock| *clock > 0);
         switch.clock = self.old.clocks().chain(self.new.clocks()).fold(0, i64::max);
         Ok(self.plan(switch).require_consent(switch)?)
     }
@@ -367,6 +368,7 @@ impl Coordinator<'_> {
         }
         self.new.require_step(&mut self.log, switch.step, "paused").await?;
         let own = self.new.clocks().fold(0, i64::max);
+        switch.own_clock = Some(own).filter(|clock| *clock > 0);
         let limit = own.max(self.log.timer.now().wall_ms + MAX_AHEAD_MS);
         if let Some(clock) = self.old.clocks().find(|clock| *clock > limit && switch.force.is_none()) {
             return Err(rejection(format!(
@@ -415,6 +417,7 @@ fn take_over(version: &mut Version, switch: &Switch) {
         .map(|(output, cut)| (output.clone(), cut.written_until()))
         .into_map();
     version.follows = None;
+    (version.caveats).retain(|own| own.effect == Effect::InDoubt && !own.is_inherited());
 }
 
 /// After a drain, `ends` has the ends of the candidate's journals, and `results` those of the other version's results topic.
@@ -434,19 +437,19 @@ fn enter_next_phase(service: &mut Service, mut switch: Switch, ends: &SourceOffs
         let old = service.versions.get(&switch.from).cloned().unwrap_or_default();
         for (id, version) in &mut service.versions {
             if *id == switch.from {
-                let (mut starts, tables) = (ends.clone(), switch.saved_tables.clone());
+                let (mut starts, tables) = (ends.clone(), &switch.saved_tables);
                 version.rows = tables.iter().map(|table| (table.clone(), Rows::All)).into_map();
                 starts.retain(|topic, _| version.program.sources.contains(topic));
                 version.follows = Some(Follows {
                     version: switch.to.clone(),
                     starts,
-                    tables,
                 });
                 version.first_results = results.to_vec();
                 version.retired = version.retired.take().or(version.program.obstacle.clone());
             } else if *id == switch.to {
                 take_over(version, &switch);
-                version.dropped = old.dropped_by(&version.program, switch.old_clock.unwrap_or(switch.clock));
+                let clock = switch.old_clock.unwrap_or(switch.clock);
+                version.caveats.extend(old.dropped_by(&version.program, clock));
             } else {
                 continue;
             }

@@ -135,10 +135,7 @@ impl<'a> Log<'a> {
     }
 
     fn apply(&mut self, bytes: &[u8]) -> Result<()> {
-        let service = serde_json::from_slice::<Service>(bytes)
-            .ok()
-            .filter(|service| service.format == FORMAT);
-        let service = service.ok_or_else(|| {
+        let service = Service::read(bytes).ok_or_else(|| {
             rejection(format!(
                 "a record of {} is corrupt, or from a newer release",
                 self.partition.topic
@@ -170,6 +167,38 @@ impl<'a> Log<'a> {
         .await
     }
 
+    fn has_old_format(&self) -> bool {
+        self.service.generation > 0 && self.service.format < FORMAT
+    }
+
+    /// Fails if the next record would stop running instances, which cannot read its format.
+    pub(in crate::runtime) async fn require_convertible(&mut self) -> AttemptResult {
+        let versions = self.service.versions.iter().filter(|_| self.has_old_format());
+        for id in Vec::from_iter(
+            versions
+                .filter(|(_, own)| own.retired.is_none())
+                .map(|(id, _)| id.clone()),
+        ) {
+            let is_running = match self.has_members(&id) {
+                // The ACLs of a version need not cover the groups of all others.
+                Err(Failure::Fatal(_)) => false,
+                found => found?,
+            };
+            if is_running {
+                // An instance of this release converts the record before it joins.
+                self.refresh().await?;
+            }
+            if is_running && self.has_old_format() {
+                let message = format!(
+                    "{id} runs an earlier release, which cannot read the record of roles that this one writes; stop all \
+                     instances of all versions of the service, and start them with this release"
+                );
+                return Err(rejection(message).into());
+            }
+        }
+        Ok(())
+    }
+
     /// Applies `change` to the current record, which already has its next generation, until it changes nothing more.
     pub(in crate::runtime) async fn update(
         &mut self,
@@ -184,9 +213,10 @@ impl<'a> Log<'a> {
             };
             let mut next = unchanged.clone();
             change(&mut next)?;
-            if next == unchanged {
+            if next == unchanged && !self.has_old_format() {
                 return Ok(());
             }
+            self.require_convertible().await?;
             self.append(&next).await?;
         }
     }

@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use millstream::{
-    cluster::{Cluster, GroupKind},
+    cluster::{Cluster, GroupKind, memory::RequestKind},
     prelude::*,
 };
 
@@ -39,6 +39,22 @@ async fn count_to(cluster: &MemoryCluster, count: i64) {
 fn protocol(cluster: &MemoryCluster) -> Option<GroupKind> {
     let mut groups = cluster.group_admin("test").unwrap();
     groups.protocol("counts", TIMEOUT).unwrap()
+}
+
+/// Fencing it would abort the first transaction of an instance that returns at once.
+#[tokio::test(flavor = "multi_thread")]
+async fn an_instance_that_has_closed_cleanly_is_not_fenced() {
+    let (cluster, root) = (cluster_with(&["in", "out"], 2), tempfile::tempdir().unwrap());
+    let start = |dir| running_app(app(&root.path().join(dir)), &cluster, counts(&["out"]));
+    let (first, second) = (start("a").await, start("b").await);
+    count_to(&cluster, 1).await;
+    let producers = || cluster.requests(RequestKind::InitProducerId);
+    let before = producers();
+    close(second).await;
+    count_to(&cluster, 2).await;
+    tokio::time::sleep(seconds(1)).await;
+    assert_eq!(producers(), before);
+    close(first).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -271,6 +271,40 @@ async fn a_backdated_record_keeps_its_live_place_in_followers_and_a_replay() {
 }
 
 #[tokio::test]
+async fn a_follower_that_waits_long_enough_repairs_the_order() {
+    // Each digit of a result is one record, in the order of processing.
+    let digits = |max_delay, bound| {
+        exact(|builder| {
+            let labels = Consumed::topic("labels").max_delay(max_delay).sort_within(bound);
+            let merged = builder.stream::<String, i64>("payments").merge(&builder.stream(labels));
+            let store = Materialized::named("digits").caching(false);
+            let digits = merged
+                .group_by_key()
+                .reduce_with(|digits, digit| digits * 10 + digit, store);
+            digits.to_stream().to("decisions");
+        })
+    };
+    let (short, long, none) = (millis(100), seconds(8), seconds(0));
+    let run = async |(max_delay, bound), expected: [i64; 2]| {
+        let site = Site::new(1);
+        let live = site.up(site.first(), digits(short, none)).await;
+        let time = now_ms();
+        site.write("payments", [("a", 2, time)]);
+        settle(&live).await;
+        site.write("labels", [("a", 1, time - 500)]);
+        settle(&live).await;
+        assert_eq!(site.values("decisions", "a"), [2, 21]);
+        let _follower = site.up(site.second(), digits(max_delay, bound)).await;
+        assert_eq!(withheld(&site, "decisions"), expected);
+    };
+    tokio::join!(
+        run((short, none), [2, 21]),
+        run((long, none), [1, 12]),
+        run((short, long), [1, 12])
+    );
+}
+
+#[tokio::test]
 async fn a_request_that_the_live_version_has_rejected_does_not_count() {
     let site = Site::new(1);
     let strict = exact(|builder| {

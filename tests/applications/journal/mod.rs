@@ -8,6 +8,7 @@ mod following;
 mod forced;
 mod large_records;
 mod missing_input;
+mod not_exact;
 mod promotion;
 mod rejections;
 mod sorted;

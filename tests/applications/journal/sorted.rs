@@ -255,3 +255,21 @@ mod extended {
         }
     }
 }
+
+#[tokio::test]
+async fn waiting_records_whose_event_time_has_changed_stop_the_application() {
+    let (site, start) = (Site::new(1), ago(DAY));
+    let copying = |shift_ms: i64| {
+        let source = Consumed::<String, i64>::from("payments").event_time(move |ms| start + ms + shift_ms);
+        exact(|builder| sums(&builder.stream(source.sort_within(hours(1)))).to("decisions"))
+    };
+    site.write("payments", [("a", 0, start), ("a", 2 * HOUR, start + 2 * HOUR)]);
+    let app = site.start(site.plain("v1"), copying(0)).await;
+    (site.until("the first record is processed", || site.read("decisions").len() == 1)).await;
+    site.close(app).await.unwrap();
+    let error = site.run_as(site.plain("v1"), copying(-3 * HOUR)).await.unwrap_err();
+    assert_eq!(error.kind(), millstream::ErrorKind::OffsetsLost, "{error}");
+    assert_says(&error.to_string(), "restore the event_time function");
+    site.finish(site.plain("v1"), copying(0)).await;
+    assert_eq!(site.values("decisions", "a"), [0, 2 * HOUR]);
+}

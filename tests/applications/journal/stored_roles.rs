@@ -22,10 +22,20 @@ fn rewrite(site: &Site, change: impl FnOnce(&mut Value)) {
 
 /// Leaves only the fields that 06cfba37 has.
 fn as_released(json: &mut Value) {
-    let added = "calls_after tombstone_journals rows written_until released lost_clock expiring_tables paths lacks_rows replaced_before history_before has_unknown_history findings";
+    json["format"] = 1.into();
+    for version in json["versions"].as_object_mut().unwrap().values_mut() {
+        if version["follows"].is_object() {
+            version["follows"]["tables"] = version["program"]["tables"].clone();
+        }
+    }
+    remove_later_fields(json);
+}
+
+fn remove_later_fields(json: &mut Value) {
+    let added = "caveats journal_id calls_after tombstone_journals rows written_until released lost_clock expiring_tables paths lacks_rows replaced_before history_before has_unknown_history findings";
     if let Some(fields) = json.as_object_mut() {
         fields.retain(|name, _| !added.split(' ').any(|added| added == name));
-        fields.values_mut().for_each(as_released);
+        fields.values_mut().for_each(remove_later_fields);
     }
 }
 

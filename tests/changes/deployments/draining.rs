@@ -13,7 +13,7 @@ use futures::future::join_all;
 use millstream::{ErrorKind, prelude::*};
 
 use super::site::*;
-use crate::support::topics::write_timed;
+use crate::support::write_timed;
 
 const WINDOW_MS: i64 = 200;
 
@@ -33,9 +33,14 @@ fn window_totals(builder: &StreamsBuilder) {
     let orders = builder.stream::<String, i64>(Consumed::topic("in").sort_within(millis(300)));
     let windows = TimeWindows::of(millis(WINDOW_MS as u64)).grace(seconds(0));
     let windowed = orders.group_by_key().windowed_by(windows);
-    let sums = windowed.emit(EmitStrategy::OnWindowClose).reduce_with(|a, b| a + b, "sums");
+    let sums = windowed
+        .emit(EmitStrategy::OnWindowClose)
+        .reduce_with(|a, b| a + b, "sums");
     let all = sums.to_stream().filter_map(|_, sum| Some(("all".to_owned(), sum?)));
-    all.group_by_key().reduce_with(|a, b| a + b, "totals").to_stream().to("out");
+    all.group_by_key()
+        .reduce_with(|a, b| a + b, "totals")
+        .to_stream()
+        .to("out");
 }
 
 fn built(builder: StreamsBuilder, define: fn(&StreamsBuilder)) -> Topology {
@@ -78,12 +83,20 @@ fn test_env() -> TestEnv {
 }
 
 /// Starts two instances, and waits until each has processed records.
-async fn start_two(env: &TestEnv, app: impl Fn() -> KafkaStreamsBuilder, version: impl Fn() -> Topology) -> Vec<KafkaStreams> {
+async fn start_two(
+    env: &TestEnv,
+    app: impl Fn() -> KafkaStreamsBuilder,
+    version: impl Fn() -> Topology,
+) -> Vec<KafkaStreams> {
     let start = |dir| env.start(app().state_dir(env.dir.path().join(dir)), version());
     let instances = join_all(["a", "b"].map(start)).await;
-    let (written, is_busy) = (env.read("out").len(), |app: &KafkaStreams| app.metrics().records_processed > 50);
-    env.until("both process records", || instances.iter().all(is_busy) && env.read("out").len() > written)
-        .await;
+    let (written, is_busy) = (env.read("out").len(), |app: &KafkaStreams| {
+        app.metrics().records_processed > 50
+    });
+    env.until("both process records", || {
+        instances.iter().all(is_busy) && env.read("out").len() > written
+    })
+    .await;
     instances
 }
 
@@ -125,7 +138,11 @@ async fn a_drain_closes_no_window_early_and_makes_no_record_late() {
     let traffic = Traffic::start(&env);
     let version = || built(StreamsBuilder::exact(), window_totals);
     for _ in 0..2 {
-        close_all(start_two(&env, || env.app(), version).await, CloseOptions::default().drain()).await;
+        close_all(
+            start_two(&env, || env.app(), version).await,
+            CloseOptions::default().drain(),
+        )
+        .await;
     }
     let last = traffic.stop();
     env.finish(env.app(), version()).await;
@@ -138,7 +155,9 @@ async fn a_drain_says_that_it_has_failed_while_another_instance_continues() {
     let traffic = Traffic::start(&env);
     let version = || built(StreamsBuilder::exact(), totals);
     let mut instances = start_two(&env, || env.app(), version).await;
-    let closing = instances.remove(0).close(CloseOptions::default().drain().timeout(seconds(6)));
+    let closing = instances
+        .remove(0)
+        .close(CloseOptions::default().drain().timeout(seconds(6)));
     let error = closing.await.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::Timeout);
     assert!(error.to_string().contains("could not drain"), "{error}");

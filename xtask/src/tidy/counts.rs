@@ -8,7 +8,7 @@ use super::files::File;
 use super::lexer::code_of;
 
 const METADATA_NAMES: &str = "core/src/task/format/metadata/names.rs";
-const RECORD_OF_ROLES: &str = "src/runtime/versions/service.rs";
+const RECORD_OF_ROLES: &str = "src/runtime/versions/service/mod.rs";
 const LIBRARIES: [&str; 9] = [
     "cli/src/",
     "client/",
@@ -33,7 +33,7 @@ fn counts(files: &[File]) -> [(&'static str, Option<usize>, usize); 6] {
     let context = members("dsl/src/engine/context.rs", "struct TaskContext");
     [
         ("kinds of entry in offset metadata", metadata_entries(files), 50),
-        ("fields of the record of roles", roles, 61),
+        ("fields of the record of roles", roles, 63),
         ("kinds of internal topic", topics, 10),
         (
             "types with methods in five or more files",

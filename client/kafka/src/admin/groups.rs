@@ -3,7 +3,8 @@ use std::{collections::BTreeSet, time::Duration};
 
 use futures::FutureExt;
 use kafka_protocol::messages::{
-    DeleteGroupsRequest, DescribeGroupsRequest, DescribeTransactionsRequest, GroupId, ListGroupsRequest, OffsetFetchRequest, TransactionalId,
+    DeleteGroupsRequest, DescribeGroupsRequest, DescribeTransactionsRequest, GroupId, ListGroupsRequest,
+    OffsetFetchRequest, TransactionalId,
 };
 use millstream_cluster::{
     ErrorClass, GroupAdmin, GroupDescription, GroupKind, GroupMember, GroupMembers, OffsetToCommit, Result,

@@ -144,7 +144,10 @@ async fn find(pool: &mut Pool, key @ (_, name): (i8, &str), kind: &str) -> Resul
     Ok((found.host.to_string(), port))
 }
 
-async fn request_coordinator(connection: &mut Connection, (key_type, key): (i8, &str)) -> Result<coordinator::CoordinatorInfo> {
+async fn request_coordinator(
+    connection: &mut Connection,
+    (key_type, key): (i8, &str),
+) -> Result<coordinator::CoordinatorInfo> {
     let version = connection.version::<coordinator::Request>(coordinator::VERSIONS)?;
     let request = coordinator::request(version, key_type, key);
     let response = connection.request(&request, (version, version)).await?;

@@ -13,6 +13,7 @@ const CALL_MAGIC: [u8; 3] = [0xf7, b'C', 1];
 const NULL_KEY: u8 = 0x80;
 const NULL_VALUE: u8 = 0x40;
 const HAS_CLOCK: u8 = 0x20;
+const HAS_WAIT: u8 = 0x10;
 
 /// Returns the topic in which a version keeps the admitted records of a source topic, each in the partition of its source.
 pub fn journal_topic(application_id: &str, source: &str) -> String {
@@ -59,12 +60,27 @@ pub enum EntryKind {
     Seal = 5,
 }
 
-/// A record of a journal. The trailer is `[clock(8)] offset(8) timestamp(8) kind and flags(1) magic(3)`, big-endian.
+/// How a record that arrived out of order was processed.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct LateClock {
+    /// The time of its stamp.
+    pub ms: i64,
+    /// The wait for its partition with which it would have been in order. Earlier releases have not stored that.
+    pub wait_ms: i64,
+}
+
+impl LateClock {
+    /// Returns whether the record is also late for a version that waits this long.
+    pub fn applies_with(&self, wait_ms: i64) -> bool {
+        wait_ms < self.wait_ms
+    }
+}
+
+/// A record of a journal. The trailer is `[[wait(8)] clock(8)] offset(8) timestamp(8) kind and flags(1) magic(3)`, big-endian.
 #[derive(Clone, Copy)]
 pub struct Entry<'a> {
     pub kind: EntryKind,
-    /// For a record that arrived out of order, the time of the stamp with which it was processed.
-    pub clock: Option<i64>,
+    pub clock: Option<LateClock>,
     /// The source record, with its own offset and Kafka timestamp.
     pub record: RawRecord<'a>,
 }
@@ -82,11 +98,14 @@ impl<'a> Entry<'a> {
         out.clear();
         out.extend_from_slice(value.unwrap_or_default());
         if let Some(clock) = self.clock {
-            out.extend_from_slice(&clock.to_be_bytes());
+            out.extend_from_slice(&clock.wait_ms.to_be_bytes());
+            out.extend_from_slice(&clock.ms.to_be_bytes());
         }
         out.extend_from_slice(&offset.to_be_bytes());
         out.extend_from_slice(&timestamp.to_be_bytes());
-        let flags = key.map_or(NULL_KEY, |_| 0) | value.map_or(NULL_VALUE, |_| 0) | self.clock.map_or(0, |_| HAS_CLOCK);
+        let flags = key.map_or(NULL_KEY, |_| 0)
+            | value.map_or(NULL_VALUE, |_| 0)
+            | self.clock.map_or(0, |_| HAS_CLOCK | HAS_WAIT);
         out.push(self.kind as u8 | flags);
         out.extend_from_slice(&JOURNAL_MAGIC);
         key.unwrap_or(&b"\xf7millstream\0\0\0\0\0"[..11 + self.kind as usize])
@@ -123,16 +142,23 @@ impl<'a> Entry<'a> {
         use EntryKind::{Gap, History, InHistory, Position, Record, Seal};
         let (value, trailer) = stored.value?.strip_suffix(&JOURNAL_MAGIC)?.split_last_chunk::<17>()?;
         let (rest, flags) = (&mut &trailer[..], trailer[16]);
+        let last_number = |bytes: &'a [u8]| (bytes.split_last_chunk()).map(|(rest, n)| (rest, i64::from_be_bytes(*n)));
         let (value, clock) = match flags & HAS_CLOCK {
             0 => (value, None),
-            _ => value
-                .split_last_chunk()
-                .map(|(value, clock)| (value, Some(i64::from_be_bytes(*clock))))?,
+            _ => {
+                let (value, ms) = last_number(value)?;
+                let (value, wait_ms) = if flags & HAS_WAIT == 0 {
+                    (value, i64::MAX)
+                } else {
+                    last_number(value)?
+                };
+                (value, Some(LateClock { ms, wait_ms }))
+            }
         };
         Some(Self {
             clock,
             kind: *[Record, History, InHistory, Position, Gap, Seal]
-                .get(usize::from(flags & !(NULL_KEY | NULL_VALUE | HAS_CLOCK)))?,
+                .get(usize::from(flags & !(NULL_KEY | NULL_VALUE | HAS_CLOCK | HAS_WAIT)))?,
             record: RawRecord {
                 key: stored.key.filter(|_| flags & NULL_KEY == 0),
                 value: (flags & NULL_VALUE == 0).then_some(value),

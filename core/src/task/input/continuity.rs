@@ -80,6 +80,20 @@ impl SourceLog {
         Ok(())
     }
 
+    /// Fails unless the source has a reset policy, or a tool has chosen its offset.
+    pub(super) fn accept_loss(&self, partition: &TopicPartition, message: &str) -> Result<()> {
+        if self.policy.is_some_and(|policy| policy != OffsetReset::None) || self.origin == Origin::Chosen {
+            tracing::warn!(topic = &*partition.topic, partition = partition.partition, "{message}");
+            return Ok(());
+        }
+        let advice = "restore the event_time function if it has changed; a source with offset_reset(OffsetReset::Earliest) \
+            accepts the loss";
+        Err(
+            (Error::new(ErrorKind::OffsetsLost, message).at(partition.topic.clone(), partition.partition))
+                .advised(advice),
+        )
+    }
+
     fn resume_error(&self, partition: &TopicPartition, message: &str) -> Error {
         let error = match self.policy {
             Some(OffsetReset::None) => Error::new(

@@ -22,8 +22,8 @@ pub(super) enum Handling {
     Process(i64),
     /// The same, and they say how it was admitted. The second field says that for the journal that it was read from.
     Admit(i64, Option<Admission>),
-    /// Nothing, because it has counted before.
-    Skip,
+    /// Nothing, because it has counted before. With a reason, the handler of its source gets it.
+    Skip(Option<String>),
     /// The handler of its source gets it, with this reason.
     Refuse(String),
 }
@@ -54,9 +54,9 @@ pub(super) fn deliver<'a>(
             admitted = how;
             timestamp
         }),
-        Handling::Skip => {
+        Handling::Skip(reason) => {
             admitted.admission = Admission::Processed;
-            Ok(-1)
+            (reason.map_or(Ok(()), |reason| graph.refuse(source, record, reason))).map(|()| -1)
         }
         Handling::Refuse(reason) => graph.refuse(source, record, reason).map(|()| -1),
     };

@@ -3,7 +3,14 @@
 use std::time::Duration;
 
 use super::{Buffer, Inputs, deliver::process_head, readiness::Readiness};
-use crate::{dsl::{engine::TopicRef, internal::{Stamp, TaskGraph}}, error::Result, task::operators::Operators};
+use crate::{
+    dsl::{
+        engine::TopicRef,
+        internal::{Stamp, TaskGraph},
+    },
+    error::Result,
+    task::operators::Operators,
+};
 
 impl Inputs {
     /// Returns the number of processed records, and when to call again even if no record arrives.

@@ -162,6 +162,14 @@ impl<'a> TopologyPlan<'a> {
         timings::longest_delay(&self.order_plan().timings, self.0.event_time())
     }
 
+    /// Returns how long a partition of a source topic is awaited: its `max_delay`, or its bound if that is longer.
+    pub fn wait_for(self, topic: &str) -> std::time::Duration {
+        let order = self.order_plan();
+        let delay = order.timings.get(topic).and_then(|timing| timing.max_delay);
+        let bound = order.sort_bounds.get(topic).copied().unwrap_or_default();
+        delay.unwrap_or(self.0.event_time().producer_delay()).max(bound)
+    }
+
     pub fn history_plan(self) -> &'a HistoryPlan {
         &self.0.inner.history
     }

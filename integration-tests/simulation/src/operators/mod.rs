@@ -7,6 +7,7 @@ mod promotions;
 mod requests;
 mod rolling;
 mod service;
+mod shifts;
 mod timers;
 
 use std::fmt::Debug;
@@ -35,6 +36,7 @@ pub const SUITES: &[Suite] = &[
     service::SUITE,
     chains::SUITE,
     promotions::SUITE,
+    shifts::SUITE,
 ];
 
 pub(super) const REQUIRED_EVENTS: [&str; 4] = [
@@ -119,7 +121,12 @@ impl Setup {
 
     /// Returns a simulator with all faults, and the topics [`INPUT`] and [`OUTPUT`].
     fn simulator(&mut self, builder: &StreamsBuilder) -> Result<Simulator, String> {
-        let topology = builder.build().map_err(|error| error.to_string())?;
+        let config = self.config();
+        self.simulator_with(builder, config)
+    }
+
+    /// Returns the settings, with the numbers of instances and standby replicas.
+    fn config(&mut self) -> (StreamsConfig, usize, usize) {
         let mut config = StreamsConfig::new("app")
             .processing_guarantee(guarantee(self.exactly_once))
             .commit_interval(millis(self.pick(&[50, 100, 300, 2_000])))
@@ -132,7 +139,16 @@ impl Setup {
         }
         let (instances, standbys) = self.pick(&[(1, 0), (1, 0), (2, 0), (2, 1)]);
         let protocol = self.pick(&[GroupProtocol::Streams, GroupProtocol::Classic]);
-        Ok(Simulator::new(in_group(config, protocol, standbys), topology)
+        (in_group(config, protocol, standbys), instances, standbys)
+    }
+
+    fn simulator_with(
+        &mut self,
+        builder: &StreamsBuilder,
+        (config, instances, standbys): (StreamsConfig, usize, usize),
+    ) -> Result<Simulator, String> {
+        let topology = builder.build().map_err(|error| error.to_string())?;
+        Ok(Simulator::new(config, topology)
             .instances(instances)
             .standbys(standbys)
             .lasting(seconds(self.pick(&[5, 8, 12])))

@@ -5,12 +5,12 @@ mod redeploy;
 mod topics;
 
 use std::{
-    collections::{BTreeSet, btree_map::Entry},
+    collections::{BTreeMap, BTreeSet, btree_map::Entry},
     time::Duration,
 };
 
 use origins::{FollowedJournals, inherit, own_origin, require_cursors};
-use topics::{describe, kept_rows, own_topics, tombstone_journals};
+use topics::{describe, journal_id, kept_rows, own_topics, tombstone_journals, unfenced_tables};
 
 use super::session::Session;
 use crate::{
@@ -59,9 +59,7 @@ pub(super) async fn inspect(
     let has_run = committed
         .values()
         .any(|offset| CommittedMetadata::decode(&offset.metadata).partition_time >= 0);
-    let mut service = Log::find(session.timer, session.cluster, id, (id, config.follow.as_deref()))
-        .await?
-        .service;
+    let mut service = find_service(session, (id, config.follow.as_deref())).await?;
     let mut version = Version {
         role_since_ms: session.timer.now().wall_ms,
         program,
@@ -69,12 +67,10 @@ pub(super) async fn inspect(
     };
     if service.versions.contains_key(id) {
         let clock = marks().map(|marks| marks.clock_ms).fold(0, i64::max);
-        version = redeploy::with_program(service.version(id)?, version.program, clock)?;
+        version = redeploy::with_program((id, service.version(id)?), version.program, clock)?;
         require_cursors(session, &version, &committed).await?;
     } else if let Some(leader) = &config.follow {
-        service = Log::find(session.timer, session.cluster, id, (leader, None))
-            .await?
-            .service;
+        service = find_service(session, (leader, None)).await?;
         if has_run {
             return Err(rejection(format!(
                 "{id} has processed input, so it cannot begin to follow; use a new application ID"
@@ -95,7 +91,8 @@ pub(super) async fn inspect(
     }
     add_origins(session, topology, (&service, &mut version), has_run).await?;
     version.rows = kept_rows(session, &version)?;
-    version.calls_after = Some(marks().map(|marks| marks.clock_ms).fold(-1, i64::max));
+    version.calls_after = marks().map(|marks| marks.clock_ms).fold(-1, i64::max);
+    version.program.unfenced_tables = unfenced_tables(session, connectors, &service.name)?;
     check_sort_bounds(topology, &service, (id, &version))?;
     if version.follows.is_some() {
         check_follower(&service, &version, connectors)?;
@@ -110,6 +107,12 @@ pub(super) async fn inspect(
         version,
         topics,
     }))
+}
+
+async fn find_service(session: &Session<'_>, ids: (&str, Option<&str>)) -> AttemptResult<Service> {
+    let mut log = Log::find(session.timer, session.cluster, &session.config.application_id, ids).await?;
+    log.require_convertible().await?;
+    Ok(log.service)
 }
 
 /// Records the sources that the version has not had before, and therefore reads directly.
@@ -210,6 +213,10 @@ impl Registration {
         }
         let own = &self.version;
         let tombstone_journals = tombstone_journals(session, own)?;
+        let mut journal_ids = BTreeMap::new();
+        for topic in &own.program.sources {
+            journal_ids.extend(journal_id(session, id, topic)?.map(|bits| (topic, bits)));
+        }
         log.update(|service| {
             if service.versions.is_empty() {
                 (service.name, service.live) = (id.clone(), id.clone());
@@ -235,23 +242,25 @@ impl Registration {
             }
             let kept = |(table, rows): (&String, &_)| (table.clone(), *stored.rows.get(table).unwrap_or(rows));
             stored.rows = own.rows.iter().map(kept).into_map();
-            if let Some(follows) = &mut stored.follows {
-                follows.tables.retain(|table| own.rows.contains_key(table));
-            }
             let calls = |version: &Version| {
                 let paths = version.program.paths.clone();
                 paths.map(|paths| (paths.side_effects, paths.unrepeatable))
             };
-            if stored.calls_after.is_none() || calls(stored) != calls(own) {
+            if calls(stored) != calls(own) {
                 stored.calls_after = own.calls_after;
             }
-            redeploy::merge(stored, own);
+            // A caveat for all outputs says that the program was unknown.
+            stored.caveats.retain(|caveat| caveat.output.is_some());
+            (own.caveats.iter().cloned()).for_each(|caveat| caveat.add_to(&mut stored.caveats));
             stored.tombstone_journals.clone_from(&tombstone_journals);
             stored.program = Program {
                 corrects: stored.program.corrects || own.program.corrects,
                 ..own.program.clone()
             };
             stored.origins = own.origins.clone().into_iter().chain(stored.origins.clone()).into_map();
+            for (topic, origin) in &mut stored.origins {
+                origin.journal_id = origin.journal_id.or(journal_ids.get(topic).copied());
+            }
             Ok(())
         })
         .await

@@ -1,15 +1,19 @@
 //! Finds where the input of a new version begins, and what the followed journal no longer has.
 use std::collections::BTreeMap;
 
-use super::topics::{journal, setting};
+use super::topics::{journal, journal_id, setting};
 use crate::{
     cluster::{Isolation, TopicPartition},
     dsl::{
-        internal::manifest::{Exposure, Manifest},
+        internal::{
+            manifest::{Exposure, Manifest},
+            paths::OutputPaths,
+        },
         topology::Topology,
     },
     error::{Error, ErrorKind},
     runtime::{
+        REQUEST_TIMEOUT,
         io::{
             manifests::StoredManifest,
             retry::{AttemptResult, Failure, pending},
@@ -17,7 +21,7 @@ use crate::{
         },
         startup::session::{Offsets, Session, count_in},
         topics::{Completeness, Topic, read},
-        versions::service::{Follows, Origin, Service, Version, rejection},
+        versions::service::{Caveat, Follows, Origin, Rows, Service, Version, rejection},
     },
     task::order::{
         HistoryPhase,
@@ -230,7 +234,18 @@ pub(super) async fn inherit(
     let manifest = stored.get().cloned().unwrap_or_default();
     let mut starts = BTreeMap::new();
     for topic in version.program.sources.intersection(&live.program.sources) {
-        let journal = head(session, &journal_topic(leader, topic)).await?;
+        let mut journal = head(session, &journal_topic(leader, topic)).await?;
+        let theirs = live.origins.get(topic).copied().unwrap_or_default();
+        let ids = theirs.journal_id.zip(journal_id(session, leader, topic)?);
+        if ids.is_some_and(|(first, current)| first != current) {
+            journal.deleted_before = journal.deleted_before.max(Some(journal.earliest.saturating_add(1)));
+        }
+        if theirs.has_gap && has_dead_letters_before(session, topology, theirs.began_ms)? {
+            let caveats = unmarked_dead_letters(version, topic, theirs.began_ms);
+            caveats
+                .into_iter()
+                .for_each(|caveat| caveat.add_to(&mut version.caveats));
+        }
         let mut origin = inherited_origin(session, topology, (live, &manifest, &cut_overs), topic, &journal).await?;
         if origin.lost_before.is_some() && origin.lost_clock.is_none() {
             origin.lost_clock = clock_of(session, leader)?;
@@ -241,9 +256,43 @@ pub(super) async fn inherit(
     version.follows = Some(Follows {
         version: leader.clone(),
         starts,
-        tables: version.program.tables.clone(),
     });
+    version.rows = BTreeMap::from_iter(version.program.tables.iter().map(|table| (table.clone(), Rows::All)));
     Ok(())
+}
+
+/// Whether a dead-letter topic has had a record before this time.
+fn has_dead_letters_before(session: &mut Session<'_>, topology: &Topology, time_ms: i64) -> AttemptResult<bool> {
+    let of_sources = topology.plan().dead_letter_topics().into_iter().map(|(topic, _)| topic);
+    let topics = of_sources.chain(session.config.handlers.dead_letter_topic.clone());
+    let bounds = session.bounds(
+        &Vec::from_iter(topics.map(|topic| topic.to_string())),
+        Isolation::ReadUncommitted,
+    )?;
+    let partitions = Vec::from_iter(bounds.keys().cloned());
+    if partitions.is_empty() {
+        return Ok(false);
+    }
+    let later = session.admin.offsets_since(&partitions, time_ms, REQUEST_TIMEOUT)?;
+    Ok((bounds.values().zip(later)).any(|(range, later)| later.unwrap_or(range.end) > 0))
+}
+
+/// A dead letter from before the journal does not name its original, which a follower reads from the source.
+fn unmarked_dead_letters(version: &Version, topic: &String, began_ms: i64) -> Vec<Caveat> {
+    let outputs = version.program.paths.iter().flat_map(|paths| &paths.outputs);
+    let caveat = |(output, own): (&String, &OutputPaths)| {
+        let ms = own
+            .sources
+            .get(topic)
+            .map(|needs| needs.of_records.ms)
+            .filter(|ms| *ms > 0)?;
+        let reason = format!(
+            "there are dead letters from before the journal of {topic}; if one is replayed, a version in which its original \
+             does not fail counts both"
+        );
+        Some(Caveat::incomplete(output, began_ms.saturating_add(ms), reason))
+    };
+    outputs.filter_map(caveat).collect()
 }
 
 /// Returns the highest clock that a version has committed, unless its group may not be described.
@@ -313,5 +362,6 @@ async fn inherited_origin(
         replaced_before: before.replaced_before.max(lost.filter(|_| cut_over.is_some())),
         history_before: before.history_before.max(cut_overs.get(topic).copied()),
         has_unknown_history: false,
+        journal_id: None,
     })
 }

@@ -4,17 +4,14 @@ use std::collections::BTreeMap;
 use crate::{
     dsl::internal::paths::{Needs, OutputPaths},
     error::Result,
-    runtime::versions::service::{Program, Version, rejection},
+    runtime::versions::service::{Caveat, Program, Version, rejection},
 };
 
-fn extend(until: &mut BTreeMap<String, i64>, output: &str, clock: i64) {
-    let known = until.entry(output.to_owned()).or_default();
-    *known = clock.max(*known);
-}
-
 /// Returns a registered version with another program, from its committed `clock` on.
-pub(super) fn with_program(stored: &Version, program: Program, clock: i64) -> Result<Version> {
+pub(super) fn with_program((id, stored): (&str, &Version), program: Program, clock: i64) -> Result<Version> {
     let (mut version, is_follower) = (stored.clone(), stored.follows.is_some());
+    // Only what this start finds is merged into the record, which may have changed meanwhile.
+    version.caveats.clear();
     let both = (stored.program.paths.as_ref().zip(program.paths.as_ref())).filter(|_| clock > 0);
     for (before, (output, new)) in both
         .into_iter()
@@ -29,15 +26,18 @@ pub(super) fn with_program(stored: &Version, program: Program, clock: i64) -> Re
                 )));
             }
             let held_ms = old.map_or(0, OutputPaths::held_ms).max(new.held_ms());
-            extend(&mut version.redeployed_until, output, clock.saturating_add(held_ms));
+            for caveat in Caveat::changed_delay(id, output, clock.saturating_add(held_ms)) {
+                caveat.add_to(&mut version.caveats);
+            }
         }
         let added_ms = added_memory_ms(old.map_or(&before.stores, |old| &old.sources), &new.sources);
         if let Some(ms) = added_ms.filter(|_| is_follower && !stored.has_been_live()) {
-            extend(&mut version.incomplete_until, output, clock.saturating_add(ms));
+            Caveat::added_store(id, output, clock.saturating_add(ms)).add_to(&mut version.caveats);
         }
     }
     if !is_follower && clock > 0 {
-        version.dropped = stored.dropped_by(&program, clock);
+        let dropped = stored.dropped_by(&program, clock).into_iter();
+        dropped.for_each(|caveat| caveat.add_to(&mut version.caveats));
     }
     version.program = program;
     Ok(version)
@@ -50,17 +50,4 @@ fn added_memory_ms(old: &BTreeMap<String, Needs>, new: &BTreeMap<String, Needs>)
         (new.store != old.store && new.ms > old.ms).then_some(new.ms)
     };
     new.iter().filter_map(added).max()
-}
-
-/// Adds what this start has found to what other instances have recorded.
-pub(super) fn merge(stored: &mut Version, own: &Version) {
-    for (output, clock) in &own.redeployed_until {
-        extend(&mut stored.redeployed_until, output, *clock);
-    }
-    for (output, time) in &own.dropped {
-        extend(&mut stored.dropped, output, *time);
-    }
-    for (output, clock) in &own.incomplete_until {
-        extend(&mut stored.incomplete_until, output, *clock);
-    }
 }

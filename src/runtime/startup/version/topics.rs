@@ -12,8 +12,8 @@ use crate::{
     error::{Error, ErrorKind},
     runtime::{
         REQUEST_TIMEOUT,
-        connectors::ConnectorSetup,
-        io::retry::AttemptResult,
+        connectors::{ConnectorSetup, lacks_stored_offset},
+        io::retry::{AttemptResult, Failure},
         shared::topology::{external_names, repartition_topics},
         startup::session::Session,
         topics::Topic,
@@ -59,10 +59,18 @@ pub(super) fn describe(
         }
         tables.extend((has_sink || policy.contains("compact")).then_some(topic));
     }
-    let (tables, skipped_tables) = (tables.into_iter()).partition(|topic| topology.plan().follower_computes(topic));
+    let (tables, skipped_tables): (Vec<_>, _) =
+        (tables.into_iter()).partition(|topic| topology.plan().follower_computes(topic));
     expiring_tables.retain(|topic, _| topology.plan().follower_computes(topic));
     let output = |topic: &String| (topic.clone(), topology.plan().follower_computes(topic));
+    let mut broker_timed_tables = BTreeSet::new();
+    for table in &tables {
+        let has_broker_times = setting(session, table, "message.timestamp.type")?.as_deref() == Some("LogAppendTime");
+        broker_timed_tables.extend(has_broker_times.then(|| table.clone()));
+    }
     Ok(Program {
+        broker_timed_tables,
+        unfenced_tables: BTreeSet::new(),
         outputs: outputs(topology).iter().map(output).into_map(),
         retention_ms: i64::try_from(retention.as_millis()).unwrap_or(i64::MAX),
         sources: external_names(topology.subtopologies().iter().flat_map(|part| &part.sources)).into_set(),
@@ -87,6 +95,30 @@ pub(super) fn describe(
             .into_map(),
         paths: Some(topology.plan().paths()),
     })
+}
+
+/// Returns the tables whose sinks have written to a target that stores no offset.
+pub(super) fn unfenced_tables(
+    session: &mut Session<'_>,
+    connectors: &ConnectorSetup,
+    service: &str,
+) -> AttemptResult<BTreeSet<String>> {
+    let mut tables = BTreeSet::new();
+    for (group, topic) in connectors.last_value_sinks(service) {
+        let offsets = match session.committed(&group) {
+            // A follower needs that ACL only once it is live.
+            Err(Failure::Fatal(_)) => continue,
+            offsets => offsets?,
+        };
+        tables.extend(offsets.values().any(lacks_stored_offset).then(|| topic.clone()));
+    }
+    Ok(tables)
+}
+
+/// Returns the low bits of the topic ID of a version's journal, unless the brokers have no IDs.
+pub(super) fn journal_id(session: &mut Session<'_>, owner: &str, source: &str) -> AttemptResult<Option<u64>> {
+    let mut ids = (session.admin).topic_ids(&[journal_topic(owner, source)], REQUEST_TIMEOUT)?;
+    Ok(ids.pop().flatten().map(|id| id.bits() as u64))
 }
 
 /// Returns the journal that the version `owner` keeps of a source.

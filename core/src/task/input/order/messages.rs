@@ -50,7 +50,10 @@ pub(super) struct Rules {
     pub(super) bound: Option<Duration>,
     /// Its own, if it has one.
     pub(super) max_delay: Option<Duration>,
+    /// How long a partition is awaited: the `max_delay` that applies, or the bound if that is longer.
+    pub(super) wait_ms: i64,
     pub(super) snapshot_ms: Option<i64>,
+    pub(super) is_table: bool,
     pub(super) has_own_time: bool,
     pub(super) idle_delay: Option<Duration>,
     pub(super) has_written_by: bool,

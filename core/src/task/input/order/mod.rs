@@ -43,8 +43,8 @@ pub mod version {
     pub use super::messages::{Instruction, SourceOffsets, Step};
     pub use crate::task::format::{
         journal::{
-            DISTANCE, Entry, EntryKind, OUTPUT_PARTITION, TRAILER, Withheld, journal_topic, results_topic, rows_topic,
-            versions_topic,
+            DISTANCE, Entry, EntryKind, LateClock, OUTPUT_PARTITION, TRAILER, Withheld, journal_topic, results_topic,
+            rows_topic, versions_topic,
         },
         marks::{TimeChecksum, VersionMarks},
     };

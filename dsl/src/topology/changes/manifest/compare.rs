@@ -9,7 +9,8 @@ use crate::ordered::IntoOrdered;
 const FINISH: &str = "stop the input and call KafkaStreams::finish in the previous version (it closes all windows, so further \
     records are late until event time has advanced by the longest window and its grace period)";
 
-const DRAIN: &str = "close all instances of the previous version with CloseOptions::drain, or the setting drain_on_close";
+const DRAIN: &str =
+    "close all instances of the previous version with CloseOptions::drain, or the setting drain_on_close";
 
 const KEEP_NAME: &str = "its name has shifted, so keep it with keep_names";
 
@@ -305,10 +306,7 @@ impl NamedStore<'_> {
         };
         if let Some((kind, work)) = self.kind().and_then(|kind| Some((kind, kind.pending_work()?))) {
             let (risk, drain) = match kind {
-                Kind::HeldRecords => (
-                    Risk::HeldRecords,
-                    DRAIN,
-                ),
+                Kind::HeldRecords => (Risk::HeldRecords, DRAIN),
                 Kind::Timers => (Risk::PendingRows, "let the previous version fire or cancel them"),
                 _ => (Risk::PendingRows, FINISH),
             };

@@ -33,6 +33,11 @@ impl Identity {
         self.compares(other, BTreeSet::eq)
     }
 
+    fn only_gains_or_loses_outputs(&self, other: &Self) -> bool {
+        (self.sources.as_ref().zip(other.sources.as_ref())).is_none_or(|(own, theirs)| own == theirs)
+            && self.only_gains_or_loses_topics(other)
+    }
+
     fn only_gains_or_loses_topics(&self, other: &Self) -> bool {
         self.compares(other, BTreeSet::is_subset) || self.compares(other, BTreeSet::is_superset)
     }
@@ -90,6 +95,7 @@ impl<'a> Shift<'a> {
             }
             let mut taken = reasons(&before, &after);
             shift.pair(&mut before, &mut after, Identity::has_same_topics);
+            shift.pair(&mut before, &mut after, Identity::only_gains_or_loses_outputs);
             shift.pair(&mut before, &mut after, Identity::only_gains_or_loses_topics);
             taken.retain(|name, _| {
                 !shift

@@ -74,6 +74,8 @@ fn rules((buffer, graph): (&Buffer, &TaskGraph), topology: &Topology, bound: Bou
             Bound::Unsorted | Bound::Reported => None,
         },
         max_delay: timing.and_then(|timing| timing.max_delay),
+        wait_ms: millis(topology.plan().wait_for(&buffer.partition.topic)),
+        is_table: (topology.plan().history_plan().journal.tables).contains(&buffer.partition.topic),
         snapshot_ms: timing.and_then(|timing| timing.snapshot_ms),
         has_own_time: timing.is_some_and(|timing| timing.has_own_time),
         idle_delay: settings.idle_delay(),

@@ -13,7 +13,7 @@ use crate::{
     },
     error::Result,
     task::{
-        format::journal::{Entry, EntryKind},
+        format::journal::{Entry, EntryKind, LateClock},
         input::{
             buffer::{Buffer, Head},
             deliver::{Handling, deliver, process_head},
@@ -225,7 +225,7 @@ impl OrderedSource {
         let (stamp, _) = graph.context().collector().stamp(false);
         self.take_head(
             buffer,
-            (delivered.admitted, self.watermark.raised_ms()),
+            (delivered.admitted, self.watermark.late_clock()),
             (timestamp, stamp.time()),
         )?;
         delivered.finish(graph, buffer)
@@ -257,7 +257,7 @@ impl OrderedSource {
     fn take_head(
         &mut self,
         buffer: &mut Buffer,
-        (admitted, clock): (Admitted, Option<i64>),
+        (admitted, clock): (Admitted, Option<LateClock>),
         (processed_ms, clock_ms): (i64, i64),
     ) -> Result<()> {
         let Some(record) = buffer.head() else { return Ok(()) };
@@ -325,10 +325,24 @@ impl OrderedSource {
             self.pass_head(buffer, Admission::Rejected, timestamp)?;
         }
         if !buffer.is_empty() || buffer.position >= Some(end) {
-            self.sorter.end_rereading(&buffer.partition);
+            self.end_rereading(buffer)?;
             buffer.recommit = true;
         }
         Ok(())
+    }
+
+    /// Fails if other records wait than before the restart. Compaction may have replaced the rows of a table.
+    fn end_rereading(&mut self, buffer: &Buffer) -> Result<()> {
+        match self.sorter.end_rereading() {
+            (expected, found) if found == expected || (found < expected && self.watermark.rules().is_table) => Ok(()),
+            (expected, found) => buffer.log.accept_loss(
+                &buffer.partition,
+                &format!(
+                    "{expected} records waited to be sorted, but {found} do after the restart, so some would be skipped or \
+                     processed again; the topic has lost some, or their event time has changed"
+                ),
+            ),
+        }
     }
 
     /// Takes records from the buffer until one is ready.

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use crate::{
     dsl::{
         engine::{ProcessError, ProcessErrorKind, RawRecord},
-        internal::{TaskGraph, following::JOURNALED, repeats},
+        internal::{TaskGraph, following::JOURNALED},
     },
     error::Result,
     task::{
@@ -68,7 +68,7 @@ impl Counted {
         else {
             return Ok(None);
         };
-        let place = format!("{topic}-{partition}, offset {}", record.offset);
+        let is_unknown = self.from.is_none_or(|from| original < from);
         match self.failed.range(..=original).next_back() {
             Some((first, length)) if original == *first || original == first + length - 1 => {}
             // The live version has processed the replay, so no handler may leave it out.
@@ -80,14 +80,19 @@ impl Counted {
                 ));
             }
             Some((first, length)) if original < first + length => {
-                let reason = format!("{UNCERTAIN}; if it has not, replay it without the header {JOURNALED}");
+                let reason = format!("{UNCERTAIN}; if it has not, {FORCE} {JOURNALED}");
                 return Ok(Some(Handling::Refuse(reason)));
             }
-            _ if self.from.is_none_or(|from| original < from) => repeats::warn(UNKNOWN, place),
-            _ => {
-                repeats::warn(SKIPPED, place);
-                return Ok(Some(Handling::Skip));
+            // A follower has not read what precedes its journal.
+            _ if is_unknown && self.is_follower => {}
+            _ if is_unknown => {
+                return Ok(Some(Handling::Refuse(format!(
+                    "{UNKNOWN}; if it has not, {FORCE} {JOURNALED}"
+                ))));
             }
+            // The live version has written the results of the replay.
+            _ if self.is_follower => return Ok(Some(Handling::Skip(None))),
+            _ => return Ok(Some(Handling::Skip(Some(COUNTED.to_owned())))),
         }
         Ok(None)
     }
@@ -117,7 +122,8 @@ impl Counted {
 
 const UNCERTAIN: &str = "the record is a replayed dead letter of another version, and this version has had too many failures to know \
     whether it has counted the original";
-const UNKNOWN: &str =
-    "a replayed dead letter is processed; if its original has not failed in this version, it counts twice";
-const SKIPPED: &str =
-    "a replayed dead letter is skipped and has no results, because this version has counted its original";
+const UNKNOWN: &str = "the record is a replayed dead letter of another version, and its original is too old for this version to \
+    know whether it has counted that";
+const COUNTED: &str = "the record is a replayed dead letter of another version, and this version has counted its original as a \
+    follower, so its stores include it but its other results were withheld; let the source's handler skip it";
+const FORCE: &str = "replay it without the header";

@@ -14,7 +14,7 @@ use crate::{
     dsl::internal::following::RawCorrector,
     task::{
         format::{
-            journal::{EntryKind, journal_topic},
+            journal::{EntryKind, LateClock, journal_topic},
             marks::{Cursor, JournalOffset, VersionMarks},
         },
         input::{
@@ -63,8 +63,7 @@ type Place = (i64, Cursor);
 struct Buffered {
     /// The kind of the record's journal entry, and when that was written.
     entry: Option<(EntryKind, i64)>,
-    /// The time of the stamp that the entry has stored.
-    clock: Option<i64>,
+    clock: Option<LateClock>,
     /// The place after the record, and after the markers and dropped records that follow it.
     after: Place,
 }
@@ -155,9 +154,9 @@ impl Feed {
         self.buffered.front()?.entry
     }
 
-    /// Returns the time of the stamp that the head's journal entry has stored.
+    /// Returns the clock that the head's journal entry has stored.
     #[inline]
-    pub(crate) fn head_clock(&self) -> Option<i64> {
+    pub(crate) fn head_clock(&self) -> Option<LateClock> {
         self.buffered.front()?.clock
     }
 

@@ -15,7 +15,7 @@ use crate::{
     state::Headers,
     task::{
         format::{
-            journal::{Entry, EntryKind, TRAILER},
+            journal::{Entry, EntryKind, LateClock, TRAILER},
             marks::VersionMarks,
         },
         input::buffer::Buffer,
@@ -95,7 +95,13 @@ impl JournalWriter {
     }
 
     pub(crate) fn has_room(&mut self, record: RawRecord<'_>) -> Result<bool> {
-        let (kind, clock) = (EntryKind::Record, Some(INCOMPRESSIBLE_CLOCK));
+        let (kind, clock) = (
+            EntryKind::Record,
+            Some(LateClock {
+                ms: INCOMPRESSIBLE_CLOCK,
+                wait_ms: INCOMPRESSIBLE_CLOCK.swap_bytes(),
+            }),
+        );
         match self.with_record((&Entry { kind, clock, record }, 0, None), TaskCollector::check_size) {
             Err(error) if error.class == ErrorClass::Refused => Ok(false),
             checked => Ok(checked.map(|()| true)?),

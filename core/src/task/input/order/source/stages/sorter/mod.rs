@@ -205,19 +205,11 @@ impl Sorter {
         is_waiting.then(|| time.unwrap_or(self.newest_ms.max(self.last_released.0)))
     }
 
-    pub(crate) fn end_rereading(&mut self, partition: &TopicPartition) {
-        let (expected, found) = (self.held(), self.held.len());
+    /// Returns how many records were held before the restart, and how many are now.
+    pub(crate) fn end_rereading(&mut self) -> (u64, u64) {
+        let expected = self.held();
         self.restored = None;
-        if found != expected {
-            tracing::warn!(
-                topic = &*partition.topic,
-                partition = partition.partition,
-                expected,
-                found,
-                "the records that waited to be sorted differ after a restart, because the topic has lost some or their event \
-                 time has changed; some may be skipped or processed again"
-            );
-        }
+        (expected, self.held.len())
     }
 
     /// Returns the same as [`first`](Self::first), and that record.

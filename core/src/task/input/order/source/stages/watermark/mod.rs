@@ -34,10 +34,13 @@ use activity::Activity;
 use crate::{
     clock::millis,
     dsl::internal::{Stamp, mutants::is_injected},
-    task::input::order::{
-        blocked::Awaited,
-        messages::{IdleCheck, Rules},
-        milestone::Milestone,
+    task::{
+        format::journal::LateClock,
+        input::order::{
+            blocked::Awaited,
+            messages::{IdleCheck, Rules},
+            milestone::Milestone,
+        },
     },
 };
 
@@ -124,6 +127,8 @@ pub(in crate::task::input) struct Watermark {
     restamps_late_records: bool,
     /// The stamp time of the last such record, or -1. No later stamp is lower.
     floor: i64,
+    /// The wait with which that record would have been in order.
+    floor_wait_ms: i64,
     snapshot_size: Option<i64>,
 }
 
@@ -206,15 +211,20 @@ impl Watermark {
         (self.time, self.max_fetched_ms) = (self.time.max(time), self.max_fetched_ms.max(time));
     }
 
-    /// A late record gets its stamp from the journal that it is read from, or else a new one.
+    /// A late record gets its stamp from the journal that it is read from, or else a new one. One that this version would have
+    /// awaited is not late.
     #[inline]
-    pub(crate) fn expect_head(&mut self, follows: bool, stored_ms: Option<i64>) {
-        (self.restamps_late_records, self.floor) = (!follows, self.floor.max(stored_ms.unwrap_or(-1)));
+    pub(crate) fn expect_head(&mut self, follows: bool, stored: Option<LateClock>) {
+        self.restamps_late_records = !follows;
+        if let Some(clock) = stored.filter(|clock| clock.applies_with(self.rules.wait_ms) && clock.ms >= self.floor) {
+            (self.floor, self.floor_wait_ms) = (clock.ms, clock.wait_ms);
+        }
     }
 
     /// Returns the time of the last stamp, if a late record has raised it above the partition's time.
-    pub(crate) fn raised_ms(&self) -> Option<i64> {
-        Some(self.floor).filter(|floor| *floor > self.time)
+    pub(crate) fn late_clock(&self) -> Option<LateClock> {
+        let (ms, wait_ms) = (self.floor, self.floor_wait_ms);
+        (ms > self.time).then_some(LateClock { ms, wait_ms })
     }
 
     /// Returns the promise to commit. Other inputs may have passed `sorted_ms`, and a longer bound must not take that back.
@@ -376,6 +386,9 @@ impl Watermark {
         self.newest_ms = self.newest_ms.max(time);
         if self.restamps_late_records && self.is_late(timestamp, time, 0) && self.is_trusted(self.complete.reached) {
             self.floor = self.floor.max(self.complete.reached + 1);
+            let (_, age_ms, pause) = self.lateness(timestamp, time);
+            let pause_ms = Some(millis(pause)).filter(|_| self.awaits_after(self.complete.reached - time));
+            self.floor_wait_ms = (age_ms.min(pause_ms.unwrap_or(i64::MAX)).max(self.rules.wait_ms)).saturating_add(1);
         }
         let time = time.max(self.floor);
         self.max_fetched_ms = self.max_fetched_ms.max(time);
@@ -457,19 +470,27 @@ impl Watermark {
         if timestamp > time {
             Timing::Implausible
         } else if is_late {
-            let age_ms = self.wall_ms.saturating_sub(timestamp);
-            Timing::Late((self.complete.reached - time, age_ms, self.activity.pause()))
+            Timing::Late(self.lateness(timestamp, time))
         } else {
             Timing::InOrder
         }
+    }
+
+    fn lateness(&self, timestamp: i64, time: i64) -> (i64, i64, Duration) {
+        let age_ms = self.wall_ms.saturating_sub(timestamp);
+        (self.complete.reached - time, age_ms, self.activity.pause())
+    }
+
+    /// Whether the clock would wait for the partition during a pause that leaves it this far behind.
+    fn awaits_after(&self, delay_ms: i64) -> bool {
+        self.rules.is_exact && (delay_ms < RECOVERABLE_MS || self.is_active())
     }
 
     /// Returns a `max_delay` in seconds with which such late records would have been in order. The partition
     /// is awaited while it pauses for less than that, and the horizon is never ahead of the wall clock minus that. The value
     /// is doubled, because the pause may not be over.
     pub(crate) fn sufficient_delay_s(&self, (delay_ms, age_ms, pause): (i64, i64, Duration)) -> i64 {
-        let is_awaited = self.rules.is_exact && (delay_ms < RECOVERABLE_MS || self.is_active());
-        let wait_ms = millis(self.activity.wait());
+        let (is_awaited, wait_ms) = (self.awaits_after(delay_ms), millis(self.activity.wait()));
         let from_pause = Some(millis(pause).max(wait_ms).saturating_mul(2)).filter(|_| is_awaited);
         age_ms.max(wait_ms).min(from_pause.unwrap_or(i64::MAX)) / 1_000 + 2
     }

@@ -1,12 +1,16 @@
 //! The record of a service: its versions, their roles, and the promotion in progress. It is stored as JSON.
 //!
-//! Records that release 06cfba37 has written lack the fields with a default. Their absence must therefore be safe.
+//! A record that is [converted](format1) can lack the fields with a default. Their absence must therefore be safe.
 #![allow(missing_docs, reason = "exported only for the command-line tool")]
+mod caveat;
+mod format1;
+
 use std::{
     collections::{BTreeMap, BTreeSet},
     ops::RangeInclusive,
 };
 
+pub use caveat::{Caveat, Effect, Side};
 use serde::{Deserialize, Serialize};
 
 use super::plan::{Finding, Plan, Verdict};
@@ -20,7 +24,7 @@ use crate::{
     task::order::version::{Instruction, SourceOffsets, Step},
 };
 
-pub(in crate::runtime) const FORMAT: u32 = 1;
+pub(in crate::runtime) const FORMAT: u32 = 2;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Service {
@@ -59,18 +63,10 @@ pub struct Version {
     /// See [`Instruction::released`].
     #[serde(default)]
     pub released: BTreeMap<String, (String, i64)>,
-    /// The outputs that a deployment has added to a follower or whose holds it has changed, each with the clock up to which the earlier ones have an effect.
     #[serde(default)]
-    pub redeployed_until: BTreeMap<String, i64>,
-    /// The outputs that have gained a store while it was following, each with the clock up to which that lacks earlier records.
-    #[serde(default)]
-    pub incomplete_until: BTreeMap<String, i64>,
-    /// The outputs with delayed results that it lacks, each with the timestamp up to which an earlier program has released those.
-    #[serde(default)]
-    pub dropped: BTreeMap<String, i64>,
-    /// As a follower, it has kept the input of the calls after this clock.
-    #[serde(default)]
-    pub calls_after: Option<i64>,
+    pub caveats: Vec<Caveat>,
+    /// As a follower, it has kept the input of the calls after this clock, and the distances of its results.
+    pub calls_after: i64,
     /// The source tables whose journals keep a tombstone for long enough.
     #[serde(default)]
     pub tombstone_journals: BTreeSet<String>,
@@ -94,33 +90,25 @@ impl Version {
         self.program.paths.as_ref()?.outputs.get(output)
     }
 
-    /// Returns [`dropped`](Self::dropped) for the program that replaces this live one at `clock`.
-    pub(in crate::runtime) fn dropped_by(&self, next: &Program, clock: i64) -> BTreeMap<String, i64> {
+    /// Returns the caveats for the outputs that `next` lacks, if it replaces this live program at `clock`.
+    pub(in crate::runtime) fn dropped_by(&self, next: &Program, clock: i64) -> Vec<Caveat> {
+        let mut caveats = Vec::from_iter(self.caveats.iter().filter(|own| own.is_inherited()).cloned());
         let outputs = self.program.paths.iter().flat_map(|paths| &paths.outputs);
-        let released = outputs.filter(|(_, own)| !own.holds.is_empty()).map(|(output, own)| {
+        for (output, own) in outputs.filter(|(_, own)| !own.holds.is_empty()) {
             let written = self.written_until.get(output).map_or(clock, |until| clock.max(*until));
-            (output.clone(), written.saturating_sub(own.held_ms()))
-        });
-        let is_dropped =
-            |output: &String| (next.paths.as_ref()).is_some_and(|paths| !paths.outputs.contains_key(output));
-        (self.dropped.clone().into_iter().chain(released))
-            .filter(|(output, _)| is_dropped(output))
-            .into_map()
+            Caveat::dropped_output(output, written.saturating_sub(own.held_ms())).add_to(&mut caveats);
+        }
+        let is_dropped = |(output, paths): (&String, &Paths)| !paths.outputs.contains_key(output);
+        caveats.retain(|own| own.output.as_ref().zip(next.paths.as_ref()).is_some_and(is_dropped));
+        caveats
     }
 
     pub(in crate::runtime) fn has_been_live(&self) -> bool {
         !self.first_results.is_empty()
     }
 
-    /// An earlier release records nothing, and keeps rows only while it follows.
     pub(in crate::runtime) fn rows_of(&self, output: &str) -> Rows {
-        let has_kept = (self.follows.iter().flat_map(|follows| &follows.tables)).any(|table| table == output);
-        match self.rows.get(output) {
-            Some(rows) => *rows,
-            None if has_kept && self.has_been_live() => Rows::Saved,
-            None if has_kept => Rows::All,
-            None => Rows::Stale,
-        }
+        self.rows.get(output).copied().unwrap_or(Rows::Stale)
     }
 }
 
@@ -129,8 +117,6 @@ pub struct Follows {
     pub version: String,
     /// Where it began in the journal of each source that both read.
     pub starts: SourceOffsets,
-    /// The outputs whose rows it has kept since then.
-    pub tables: Vec<String>,
 }
 
 /// What other versions need to know about a version's topology and settings. Each start updates it.
@@ -160,6 +146,12 @@ pub struct Program {
     /// The outputs that would be `tables`, but come from calls that a follower does not make.
     #[serde(default)]
     pub skipped_tables: Vec<String>,
+    /// The tables whose topic has `LogAppendTime`.
+    #[serde(default)]
+    pub broker_timed_tables: BTreeSet<String>,
+    /// The tables with a sink whose target stores no offset, and so cannot reject the write of a replaced version.
+    #[serde(default)]
+    pub unfenced_tables: BTreeSet<String>,
     /// The bound of each source with `sort_within`, and zero for each with `written_by`.
     #[serde(default)]
     pub sort_bounds_ms: BTreeMap<String, i64>,
@@ -197,6 +189,9 @@ pub struct Origin {
     /// Whether the manifest had no record of the warm start.
     #[serde(default)]
     pub has_unknown_history: bool,
+    /// The low bits of the ID that the topic of its own journal had at first.
+    #[serde(default)]
+    pub journal_id: Option<u64>,
 }
 
 /// What to do with the results that a dead version may or may not have written.
@@ -241,6 +236,9 @@ pub struct Switch {
     /// If the versions have different event times, `from` drains to this clock, and `clock` is that of `to` at the same source offsets.
     #[serde(default)]
     pub old_clock: Option<i64>,
+    /// The clock of `to` before the drain.
+    #[serde(default)]
+    pub own_clock: Option<i64>,
     /// For `from` and `to`, the time up to which `finish` has closed its windows.
     #[serde(default)]
     pub finished_until: [Option<i64>; 2],
@@ -313,6 +311,16 @@ impl Switch {
 }
 
 impl Service {
+    /// Returns `None` if the record is corrupt, or from a newer release.
+    pub(in crate::runtime) fn read(bytes: &[u8]) -> Option<Self> {
+        let json: serde_json::Value = serde_json::from_slice(bytes).ok()?;
+        match u32::try_from(json.get("format")?.as_u64()?).ok()? {
+            1 => format1::convert(json),
+            FORMAT => serde_json::from_value(json).ok(),
+            _ => None,
+        }
+    }
+
     /// Ends the promotion in progress.
     pub(super) fn end_switch(&mut self, rejection: Option<String>) {
         if let Some(Switch {
