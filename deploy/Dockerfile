@@ -1,6 +1,6 @@
 # An example as a small image. From the root of the repository:
 #   docker build --file deploy/Dockerfile --build-arg APP=card_decisions --tag card-decisions .
-FROM rust:1.95-slim-bookworm AS build
+FROM rust:1.100-slim-bookworm AS build
 ARG APP=card_decisions
 # Without RocksDB state lives in memory, and this compiles in minutes: FEATURES=http,schemas
 ARG FEATURES=http,schemas,rocksdb

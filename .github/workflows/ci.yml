@@ -27,6 +27,10 @@ jobs:
           fetch-depth: 0
       - name: Select the minimum supported Rust version
         run: rustup default "$(sed -n 's/^rust-version = "\(.*\)"/\1/p' Cargo.toml)"
+      - uses: actions/setup-java@v4
+        with:
+          distribution: temurin
+          java-version: 25
       - run: cargo xtask test --keep-going ${{ matrix.options }}
 
   dependencies:

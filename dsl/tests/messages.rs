@@ -1,4 +1,4 @@
-//! Compiler messages for invalid topologies. The expected texts are those of Rust 1.95, the workspace's `rust-version`.
+//! Compiler messages for invalid topologies. The expected texts are those of Rust 1.100, the workspace's `rust-version`.
 //! Regenerate them with `TRYBUILD=overwrite cargo test -p millstream-dsl --test messages`.
 
 #[test]

@@ -199,7 +199,7 @@ struct DisconnectingGroupAdmin(Box<dyn GroupAdmin>, Arc<AtomicU32>);
 impl DisconnectingGroupAdmin {
     fn admit_request(&mut self) -> ClusterResult<&mut dyn GroupAdmin> {
         let gone = |_| ClusterError::new(ErrorClass::Fatal, 0, "killed");
-        let remaining_requests = self.1.fetch_update(SeqCst, SeqCst, |count| count.checked_sub(1));
+        let remaining_requests = self.1.try_update(SeqCst, SeqCst, |count| count.checked_sub(1));
         remaining_requests.map_err(gone)?;
         Ok(&mut *self.0)
     }

@@ -73,7 +73,7 @@ pub fn gated_word_count(gate: Arc<tokio::sync::RwLock<()>>) -> Topology {
 pub fn word_count_failing(times: u32) -> Topology {
     let failures_left = AtomicU32::new(times);
     word_count_with_check(move |word| {
-        let fails = word == "flaky" && failures_left.fetch_update(SeqCst, SeqCst, |n| n.checked_sub(1)).is_ok();
+        let fails = word == "flaky" && failures_left.try_update(SeqCst, SeqCst, |n| n.checked_sub(1)).is_ok();
         if fails { Err("flaky") } else { Ok(()) }
     })
 }

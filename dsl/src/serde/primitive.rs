@@ -45,16 +45,38 @@ macro_rules! number_serde {
         }
     };
 }
-number_serde!(/// `i16`, 2 bytes. Kafka: `ShortSerializer`.
-    I16Serde, i16, Plain);
-number_serde!(/// `i32`, 4 bytes. Kafka: `IntegerSerializer`.
-    I32Serde, i32, Plain);
-number_serde!(/// `i64`, 8 bytes. Kafka: `LongSerializer`.
-    I64Serde, i64, Plain);
-number_serde!(/// `f32`, IEEE 754, 4 bytes. Kafka: `FloatSerializer`.
-    F32Serde, f32, Float, trace::f32_in_key);
-number_serde!(/// `f64`, IEEE 754, 8 bytes. Kafka: `DoubleSerializer`.
-    F64Serde, f64, Float, trace::f64_in_key);
+number_serde!(
+    /// `i16`, 2 bytes. Kafka: `ShortSerializer`.
+    I16Serde,
+    i16,
+    Plain
+);
+number_serde!(
+    /// `i32`, 4 bytes. Kafka: `IntegerSerializer`.
+    I32Serde,
+    i32,
+    Plain
+);
+number_serde!(
+    /// `i64`, 8 bytes. Kafka: `LongSerializer`.
+    I64Serde,
+    i64,
+    Plain
+);
+number_serde!(
+    /// `f32`, IEEE 754, 4 bytes. Kafka: `FloatSerializer`.
+    F32Serde,
+    f32,
+    Float,
+    trace::f32_in_key
+);
+number_serde!(
+    /// `f64`, IEEE 754, 8 bytes. Kafka: `DoubleSerializer`.
+    F64Serde,
+    f64,
+    Float,
+    trace::f64_in_key
+);
 
 /// Text as UTF-8. Kafka: `StringSerializer`; unlike Java, invalid UTF-8 is an error and not replaced.
 #[derive(Clone, Copy, Debug, Default)]

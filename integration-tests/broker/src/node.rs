@@ -102,7 +102,7 @@ impl NodeSpec {
             .args(&self.format)
             .status()
             .map_err(|e| {
-                HarnessError::Missing(format!("a JDK 17 is needed for tests against real Kafka: java: {e}"))
+                HarnessError::Missing(format!("a JDK 25 is needed for tests against real Kafka: java: {e}"))
             })?;
         if status.success() {
             Ok(())

@@ -27,7 +27,7 @@ pub(super) fn install(needs: &[Need]) -> Result {
     };
     let is_installed = |unit: &&str| Path::new("/lib/systemd/system").join(unit).exists();
     let absent: Vec<&str> = SERVICES.into_iter().filter(|unit| !is_installed(unit)).collect();
-    // If a mirror is unreachable, its cached index may still work. The name of the JDK package depends on the index.
+    // If a mirror is unreachable, its cached index may still work.
     let _ = as_root("apt-get update -qq");
     let installed = as_root(&format!(
         "DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends {}",
@@ -70,21 +70,4 @@ fn disable_line(unit: &str) -> Option<String> {
     let name = unit.trim_end_matches(".service");
     let has_script = Path::new("/etc/init.d").join(name).exists();
     has_script.then(|| format!("invoke-rc.d {name} stop && update-rc.d {name} disable"))
-}
-
-/// Returns the package of JDK 17 if apt offers it. Debian and Ubuntu releases without it have a newer default JDK.
-pub(super) fn jdk_package() -> &'static str {
-    let known = Command::new("apt-cache")
-        .args(["policy", "openjdk-17-jdk-headless"])
-        .output();
-    let installable = known.is_ok_and(|o| {
-        let text = String::from_utf8_lossy(&o.stdout).into_owned();
-        text.lines()
-            .any(|l| l.trim_start().starts_with("Candidate:") && !l.contains("(none)"))
-    });
-    if installable {
-        "openjdk-17-jdk-headless"
-    } else {
-        "default-jdk-headless"
-    }
 }

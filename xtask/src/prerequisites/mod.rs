@@ -20,7 +20,7 @@ pub(crate) enum Need {
     Gssapi,
     /// Tools and headers for the features `cmake-build`, `tls` and `gssapi`.
     LibrdkafkaOptions,
-    /// Java 17 or newer, for real Kafka.
+    /// Java 25 or newer, for real Kafka.
     Java,
     /// The Java compiler, for the Kafka Streams side of the benchmarks.
     JavaCompiler,
@@ -58,8 +58,8 @@ impl Need {
             Self::LibrdkafkaOptions => {
                 succeeds("cmake", &["--version"]) && succeeds("pkg-config", &["openssl", "libsasl2", "libcurl"])
             }
-            Self::Java => major_version("java").is_some_and(|v| v >= 17),
-            Self::JavaCompiler => major_version("javac").is_some_and(|v| v >= 17),
+            Self::Java => major_version("java").is_some_and(|v| v >= 25),
+            Self::JavaCompiler => major_version("javac").is_some_and(|v| v >= 25),
             Self::Maven => succeeds("mvn", &["--version"]),
             Self::Sqlite => succeeds("sqlite3", &["--version"]),
             Self::Python => succeeds("python3", &["-c", "import ensurepip, venv"]),
@@ -87,8 +87,8 @@ impl Need {
             Self::Libclang => "libclang with its headers",
             Self::Gssapi => "the GSSAPI headers",
             Self::LibrdkafkaOptions => "CMake and the headers of OpenSSL, Cyrus SASL and curl",
-            Self::Java => "Java 17 or newer",
-            Self::JavaCompiler => "a JDK 17 or newer",
+            Self::Java => "Java 25 or newer",
+            Self::JavaCompiler => "a JDK 25 or newer",
             Self::Maven => "Maven",
             Self::Sqlite => "SQLite",
             Self::Python => "Python 3 with venv",
@@ -110,7 +110,7 @@ impl Need {
             Self::Libclang => "libclang-dev",
             Self::Gssapi => "libkrb5-dev",
             Self::LibrdkafkaOptions => "cmake pkg-config libssl-dev libsasl2-dev libcurl4-openssl-dev",
-            Self::Java | Self::JavaCompiler => apt::jdk_package(),
+            Self::Java | Self::JavaCompiler => "openjdk-25-jdk-headless",
             Self::Maven => "maven",
             Self::Sqlite => "sqlite3",
             Self::Python => "python3-venv",
@@ -131,7 +131,7 @@ impl Need {
             Self::Compiler | Self::Make | Self::Libclang | Self::Gssapi => "xcode-select --install",
             Self::LibrdkafkaOptions => "brew install cmake pkgconf openssl cyrus-sasl curl",
             // The formula `openjdk` would not put `java` on the `PATH`.
-            Self::Java | Self::JavaCompiler => "brew install --cask temurin@17",
+            Self::Java | Self::JavaCompiler => "brew install --cask temurin@25",
             Self::Maven => "brew install maven",
             Self::Sqlite => "brew install sqlite",
             Self::Python => "brew install python",

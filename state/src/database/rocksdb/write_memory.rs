@@ -81,7 +81,7 @@ impl WriteMemory {
     /// Registers a database. It gets memtable Bloom filters only if `filter_bytes` fit into the filter budget.
     pub(super) fn register(self: &Arc<Self>, families: Vec<String>, filter_bytes: usize) -> Arc<MemtableAccount> {
         let take = |left: usize| left.checked_sub(filter_bytes);
-        let has_filter_budget = self.filters_left.fetch_update(Relaxed, Relaxed, take).is_ok();
+        let has_filter_budget = self.filters_left.try_update(Relaxed, Relaxed, take).is_ok();
         let families = families.into_iter().map(|name| Family {
             name,
             bytes: AtomicUsize::new(0),

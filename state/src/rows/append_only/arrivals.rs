@@ -14,7 +14,7 @@ use crate::format::keys::{hash_of, keys_equal};
 const NONE: u32 = u32::MAX;
 
 /// The suffix and the value of each row that a lookup has found.
-pub(super) type FoundRows<'r> = SmallVec<[(TimeAndSequence, &'r [u8]); 8]>;
+pub(super) type FoundRows<'r> = SmallVec<(TimeAndSequence, &'r [u8]), 8>;
 
 #[derive(Default)]
 pub(super) struct Arrivals {

@@ -99,7 +99,7 @@ impl CommittedRows {
         for (key, value) in page {
             self.unpack_into((key, value), &mut rows)?;
         }
-        rows.retain(|(key, _)| read.contains::<[u8]>(key));
+        rows.retain(|(key, _)| RangeBounds::<[u8]>::contains::<[u8]>(&read, key));
         rows.sort_unstable_by(|(a, _), (b, _)| if reverse { b.cmp(a) } else { a.cmp(b) });
         Ok(DatabasePage { rows, last_key })
     }

@@ -34,13 +34,13 @@ pub(super) struct ByTime {
 }
 
 /// Returns the segment number and the index entry for a row key.
-fn entry(key: &[u8], suffix_bytes: usize) -> Option<(i64, SmallVec<[u8; 64]>)> {
+fn entry(key: &[u8], suffix_bytes: usize) -> Option<(i64, SmallVec<u8, 64>)> {
     let (segment, rest) = key.split_first_chunk::<SEGMENT_BYTES>()?;
     let (record_key, suffix) = rest.split_at_checked(rest.len().checked_sub(suffix_bytes)?)?;
     let (time, after_time) = suffix.split_at_checked(TIME_BYTES)?;
-    let mut entry = SmallVec::from_slice(time);
-    entry.extend_from_slice(record_key);
-    entry.extend_from_slice(after_time);
+    let mut entry = SmallVec::from(time);
+    entry.extend(record_key);
+    entry.extend(after_time);
     Some((i64::from_be_bytes(*segment), entry))
 }
 

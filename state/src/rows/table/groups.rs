@@ -9,7 +9,7 @@
 //! a group then does not require sorting all uncommitted rows.
 use std::ops::Bound;
 
-use smallvec::{SmallVec, smallvec};
+use smallvec::SmallVec;
 
 use super::overlay::Slot;
 use super::{ScannedRow, Table};
@@ -63,7 +63,7 @@ struct Group {
     /// The group is complete from this suffix onwards.
     from: Suffix,
     /// The rows in suffix order, usually few. Entries before `from` are uncommitted rows, or may have been evicted.
-    rows: SmallVec<[GroupRow; 2]>,
+    rows: SmallVec<GroupRow, 2>,
     /// Whether the group was read since the last call of `Groups::sweep`.
     used: bool,
 }
@@ -136,7 +136,7 @@ impl Groups {
                 } else {
                     Suffix::LAST
                 };
-                let rows = smallvec![GroupRow::new(suffix, position)];
+                let rows = SmallVec::from([GroupRow::new(suffix, position)]);
                 let used = false;
                 self.known.insert((group, hash), Group { from, rows, used });
                 self.rows += 1;
@@ -196,7 +196,7 @@ impl Groups {
     }
 
     /// Returns a group's rows in `lo..=hi`, or `None` if the group is not complete from `lo` onwards.
-    fn find(&mut self, group: &[u8], (lo, hi): &Times) -> Option<SmallVec<[GroupRow; 4]>> {
+    fn find(&mut self, group: &[u8], (lo, hi): &Times) -> Option<SmallVec<GroupRow, 4>> {
         let group = self.known.get_mut(group).filter(|group| group.from <= *lo)?;
         group.used = true;
         // Most reads are for the newest rows.
@@ -267,11 +267,11 @@ impl Table {
             None if !self.load_group(database, group, (times.0, end))? => return Ok(false),
             None => self.groups.find(group, times).unwrap_or_default(),
         };
-        let mut key: SmallVec<[u8; 64]> = SmallVec::from_slice(group);
+        let mut key: SmallVec<u8, 64> = SmallVec::from(group);
         let mut moved = false;
         let mut visit = |GroupRow { suffix, position }: &GroupRow| {
             key.truncate(group.len());
-            key.extend_from_slice(suffix.bytes().get(..self.groups.suffix_bytes).unwrap_or_default());
+            key.extend(suffix.bytes().get(..self.groups.suffix_bytes).unwrap_or_default());
             let found = self.overlay.look_up_with_hint(*position, &key).ok()?;
             moved |= found != *position as usize;
             let (key, slot) = self.overlay.slot_mut(found)?;

@@ -63,7 +63,7 @@ impl Table {
                 bytes.extend_from_slice(key);
             }
         });
-        let keys: SmallVec<[&[u8]; 16]> = ranges.iter().map(|range| &bytes[range.clone()]).collect();
+        let keys: SmallVec<&[u8], 16> = ranges.iter().map(|range| &bytes[range.clone()]).collect();
         database.get_many(self.family, &keys, &mut |index, value| {
             if value.is_none_or(|value| value.len() <= MAX_VALUE_BYTES) {
                 let start = values.len();

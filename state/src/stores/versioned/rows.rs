@@ -46,13 +46,13 @@ pub(super) fn key_in_marker(marker: &[u8]) -> &[u8] {
     marker.get(9..).unwrap_or_default()
 }
 
-fn superseded_key(segment: i64, key: &[u8], valid_to: i64) -> SmallVec<[u8; 64]> {
+fn superseded_key(segment: i64, key: &[u8], valid_to: i64) -> SmallVec<u8, 64> {
     // The length fits into a `u32`, because a key is limited by the maximum record size.
     let length = u32::try_from(key.len()).unwrap_or(u32::MAX).to_be_bytes();
-    let mut row_key = SmallVec::from_slice(&segment_start(segment));
-    row_key.extend_from_slice(&length);
-    row_key.extend_from_slice(key);
-    row_key.extend_from_slice(&sortable(valid_to));
+    let mut row_key = SmallVec::from(&segment_start(segment));
+    row_key.extend(&length);
+    row_key.extend(key);
+    row_key.extend(&sortable(valid_to));
     row_key
 }
 
