@@ -23,7 +23,7 @@ import org.apache.kafka.streams.state.KeyValueStore;
 import org.apache.kafka.streams.state.WindowStore;
 
 /**
- * An instance on Kafka Streams. Arguments: "counts" in a classic group or "joins" or "finals" in a streams group, bootstrap servers,
+ * An instance on Kafka Streams. Arguments: "counts" or "shop" in a classic group or "joins" or "finals" in a streams group, bootstrap servers,
  * application id, state directory. Prints how many tasks it runs.
  */
 public class Application {
@@ -81,6 +81,23 @@ public class Application {
             .to("finals");
     }
 
+    /** Unnamed operators: a re-key, a table join, a total, a stream join and suppress. */
+    static void shop() {
+        settings.put("consumer.session.timeout.ms", 6000);
+        settings.put("consumer.heartbeat.interval.ms", 500);
+        settings.put("default.key.serde", Serdes.String().getClass());
+        settings.put("default.value.serde", Serdes.String().getClass());
+        KStream<String, String> orders = builder.stream("orders");
+        KTable<String, String> customers = builder.table("customers");
+        orders.selectKey((id, customer) -> customer).join(customers, (order, region) -> region)
+            .groupBy((customer, region) -> region).count().toStream().mapValues(count -> "" + count).to("totals");
+        orders.join(builder.<String, String>stream("payments"), (order, payment) -> order,
+            JoinWindows.ofTimeDifferenceAndGrace(Duration.ofMinutes(1), Duration.ofMinutes(1))).to("paid");
+        builder.<String, String>stream("clicks").groupByKey().windowedBy(TimeWindows.ofSizeWithNoGrace(Duration.ofSeconds(2))).count()
+            .suppress(Suppressed.untilWindowCloses(Suppressed.BufferConfig.unbounded())).toStream()
+            .map((window, count) -> KeyValue.pair(window.key() + "@" + window.window().start(), "" + count)).to("windows");
+    }
+
     static void publish(String name, KTable<Windowed<String>, Long> counts) {
         counts.toStream().map((window, count) -> KeyValue.pair(window.key(), name + " " + count)).to("finals");
     }
@@ -98,6 +115,7 @@ public class Application {
         settings.put("statestore.cache.max.bytes", 0);
         switch (args[0]) {
             case "counts" -> counts();
+            case "shop" -> shop();
             case "finals" -> finals();
             default -> joins();
         }

@@ -223,6 +223,20 @@ async fn a_port_with_one_more_operator_is_rejected_until_it_keeps_the_names() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn an_inherited_row_can_be_corrected_in_its_changelog() {
+    let site = Site::new(1);
+    leave_as_java_does(&site).await;
+    site.write(
+        "shop-KSTREAM-REDUCE-STATE-STORE-0000000002-changelog",
+        [(card(0), 900, now())],
+    );
+    site.write("payments", [(card(1), 1, now())]);
+    let same = port(StreamsBuilder::like_kafka_streams(), false, &vec![]);
+    site.run_as(classic(&site), same).await.unwrap();
+    assert_eq!(site.output(), [20, 901]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_port_abandons_no_record_of_a_repartition_topic() {
     let site = Site::new(1);
     leave_as_java_does(&site).await;

@@ -2,7 +2,7 @@
 //! branch that both versions have gives the results of an uninterrupted run. With the printed call, a shift alone is accepted.
 use std::collections::BTreeMap;
 
-use millstream::internal::dsl::manifest::{Shift, manifest_of};
+use millstream::internal::dsl::manifest::{Manifest, Shift};
 use millstream::prelude::*;
 use millstream::testing::Run;
 
@@ -170,7 +170,9 @@ fn case(setup: &mut Setup) -> Result<Case, String> {
             .build()
             .map_err(|error| error.to_string())
     };
-    let [before, after] = [build(&old, None)?, build(&new, None)?].map(|topology| manifest_of(&topology, "app"));
+    let [before, after] =
+        [build(&old, None)?, build(&new, None)?].map(|own| Manifest::decode(own.manifest().as_bytes()));
+    let (before, after) = before.ok().zip(after.ok()).ok_or("a manifest is unreadable")?;
     let needed = Shift::between(&before, &after).call();
     let call = needed.as_deref().filter(|_| setup.next_below(3) > 0);
     let has_names = call == needed.as_deref();

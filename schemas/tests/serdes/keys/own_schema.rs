@@ -55,7 +55,11 @@ async fn run_until_error(
     builder: KafkaStreamsBuilder,
     topology: Topology,
 ) -> Outcome<millstream::Error> {
-    let app = builder.start_on(cluster.clone(), topology).await?;
+    // A task can fail before the start has returned.
+    let app = match builder.start_on(cluster.clone(), topology).await {
+        Ok(app) => app,
+        Err(error) => return Ok(error),
+    };
     Ok(tokio::time::timeout(seconds(60), app.until_stopped())
         .await?
         .unwrap_err())

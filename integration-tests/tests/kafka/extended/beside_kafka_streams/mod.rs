@@ -1,6 +1,8 @@
 //! Tests migration between Kafka Streams and Millstream. In a shared classic group, the two libraries take turns as the
 //! leader, and the counts must stay exact. Each library must also be able to join a streams group of the other.
 
+mod round_trip;
+
 use std::io::{BufRead, BufReader};
 use std::path::Path;
 use std::process::{Command, Stdio};
@@ -27,7 +29,7 @@ struct Java {
 }
 
 impl Java {
-    /// Starts `Application.java`. `topology` is "counts", "joins" or "finals".
+    /// Starts `Application.java`. `topology` is "counts", "joins", "finals" or "shop".
     fn start(topology: &str, bootstrap: &str, application_id: &str, dir: &Path) -> Self {
         let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("java/Application.java");
         let libs = kafka_streams_libs().unwrap().join("*");
