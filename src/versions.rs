@@ -132,7 +132,8 @@ pub(crate) mod commands {
         runtime::versions::{
             plan::{Cut, Finding, Plan, TableCut, Verdict},
             service::{
-                Follows, Origin, Outcome, Phase, Program, RowCounts, Rows, Service, Switch, Version, versions_topic,
+                Caveat, Effect, Follows, Origin, Outcome, Phase, Program, RowCounts, Rows, Service, Side, Switch,
+                Version, versions_topic,
             },
         },
         task::order::version::{Entry, EntryKind, VersionMarks, Withheld, journal_topic, results_topic, rows_topic},

@@ -9,7 +9,7 @@ use clap::{Args, ValueEnum};
 use millstream::{
     ErrorKind,
     cluster::{Cluster, ClusterError},
-    internal::versions::{self, Outcome, Program, RowCounts, Service, Switch, Verdict},
+    internal::versions::{self, Outcome, Program, RowCounts, Service, Switch},
     versions::{InDoubt, Promotion},
 };
 use serde_json::json;

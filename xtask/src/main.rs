@@ -1,6 +1,9 @@
 //! The development commands of the repository: `cargo xtask --help`.
 #![expect(clippy::print_stdout, reason = "a command line tool")]
 
+// These only select features; see `Cargo.toml`.
+use {async_trait as _, memchr as _, serde as _, serde_path_to_error as _};
+
 mod activity;
 mod bench;
 mod book;

@@ -79,11 +79,8 @@ fn ports(config: &ServerConfig) -> Result<Vec<NodePorts>> {
             .collect());
     }
     let all = free_ports(2 * config.brokers)?;
-    let node = |pair: &[u16]| NodePorts {
-        client: pair[0],
-        controller: pair[1],
-    };
-    Ok(all.chunks_exact(2).map(node).collect())
+    let node = |&[client, controller]: &[u16; 2]| NodePorts { client, controller };
+    Ok(all.as_chunks().0.iter().map(node).collect())
 }
 
 fn jvm_options(config: &ServerConfig) -> Vec<String> {

@@ -14,7 +14,7 @@ fn detect(mutant: &'static str, mut seeds: Range<u64>, run: RunSeed<'_>) -> Opti
         mutants::inject(Some(mutant));
         let violation = run(n);
         mutants::inject(None);
-        Some((n, violation?)).filter(|_| run(n).is_none())
+        violation.filter(|_| run(n).is_none()).map(|violation| (n, violation))
     })
 }
 

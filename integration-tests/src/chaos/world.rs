@@ -59,11 +59,11 @@ impl ChaosEnv {
             .property("group.min.session.timeout.ms", 1_000)
             // Run the log cleaner often, because one scenario waits for compaction.
             .property("log.cleaner.backoff.ms", 1_000);
-        let route = |pair: &[u16]| Route {
+        let route = |pair: &[u16; 2]| Route {
             broker: pair[0],
             listen: pair[1],
         };
-        let routes: Vec<Route> = ports.chunks_exact(2).map(route).collect();
+        let routes: Vec<Route> = ports.as_chunks::<2>().0.iter().map(route).collect();
         let ports = routes.iter().map(|route| (route.broker, route.listen));
         let security = Security::is_wanted()
             .then(|| Security::behind_proxy(ports.clone()))

@@ -249,9 +249,7 @@ impl Outbox {
                 (.., Some(key)) => partition_of(key, partitions),
                 (.., None) => (route.keyless_partition_seed % partitions as u64) as i32,
             };
-            let rules = Some(self.rules)
-                .filter(|_| item.target == Target::Topic)
-                .unwrap_or_default();
+            let rules = (item.target == Target::Topic).then_some(self.rules).unwrap_or_default();
             let sent = item.record.lend(topic, |record| {
                 rules.check_size(&route.topic, record, usize::MAX, producer)?;
                 producer.send(record)

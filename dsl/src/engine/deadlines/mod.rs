@@ -232,7 +232,7 @@ impl TimedOperator for Expiry {
     fn resume(&self, source_time: i64) {
         self.state
             .source_time
-            .set(Some(source_time).filter(|_| !self.fallback_sources.is_empty()));
+            .set((!self.fallback_sources.is_empty()).then_some(source_time));
     }
 }
 

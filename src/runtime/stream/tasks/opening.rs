@@ -84,7 +84,7 @@ impl TaskManager {
         }
         let request = GroupRequest::FetchOffsets {
             // A classic group does not validate the member on an offset fetch.
-            identity: Some(identity).filter(|_| !self.cx.config.group.is_classic()),
+            identity: (!self.cx.config.group.is_classic()).then_some(identity),
             partitions,
             // The previous owner's transaction must be complete, or its records would be processed again.
             require_stable: true,

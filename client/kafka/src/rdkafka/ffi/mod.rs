@@ -166,8 +166,8 @@ impl Handle {
             is_abandoned: AtomicBool::new(false),
             deliveries: UnsafeCell::new(Deliveries::default()),
         });
-        // SAFETY: a box is never null. Only shared references to it are created until it is freed.
-        let shared = unsafe { NonNull::new_unchecked(Box::into_raw(shared)) };
+        // Only shared references to it are created until it is freed.
+        let shared = Box::into_non_null(shared);
         // SAFETY: `conf` is valid; the callbacks have the types librdkafka expects and `shared` outlives the client;
         // `error` is a buffer of the length given.
         let rk = unsafe {

@@ -387,7 +387,7 @@ impl Watermark {
         if self.restamps_late_records && self.is_late(timestamp, time, 0) && self.is_trusted(self.complete.reached) {
             self.floor = self.floor.max(self.complete.reached + 1);
             let (_, age_ms, pause) = self.lateness(timestamp, time);
-            let pause_ms = Some(millis(pause)).filter(|_| self.awaits_after(self.complete.reached - time));
+            let pause_ms = self.awaits_after(self.complete.reached - time).then_some(millis(pause));
             self.floor_wait_ms = (age_ms.min(pause_ms.unwrap_or(i64::MAX)).max(self.rules.wait_ms)).saturating_add(1);
         }
         let time = time.max(self.floor);
@@ -491,7 +491,7 @@ impl Watermark {
     /// is doubled, because the pause may not be over.
     pub(crate) fn sufficient_delay_s(&self, (delay_ms, age_ms, pause): (i64, i64, Duration)) -> i64 {
         let (is_awaited, wait_ms) = (self.awaits_after(delay_ms), millis(self.activity.wait()));
-        let from_pause = Some(millis(pause).max(wait_ms).saturating_mul(2)).filter(|_| is_awaited);
+        let from_pause = is_awaited.then_some(millis(pause).max(wait_ms).saturating_mul(2));
         age_ms.max(wait_ms).min(from_pause.unwrap_or(i64::MAX)) / 1_000 + 2
     }
 
