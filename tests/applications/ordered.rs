@@ -216,7 +216,7 @@ fn send(cluster: &MemoryCluster, topic: &str, records: impl IntoIterator<Item = 
     let topic = producer.topic(topic).unwrap();
     for (partition, time) in records {
         let bytes = time.to_be_bytes();
-        let value = Some(&bytes[..]).filter(|_| time % 2 == 0);
+        let value = (time % 2 == 0).then_some(&bytes[..]);
         let record = ProducerRecord {
             headers: Some(&headers),
             ..ProducerRecord::new(topic, partition, Some(&bytes), value).with_timestamp(time)
@@ -231,7 +231,7 @@ fn output_timestamps(cluster: &MemoryCluster) -> Vec<i64> {
     let (mut times, headers) = (Vec::new(), Headers::new());
     visit_records(cluster, "counts", Isolation::ReadCommitted, |record| {
         let time = record.timestamp;
-        assert_eq!(record.value, Some(&time.to_be_bytes()[..]).filter(|_| time % 2 == 0));
+        assert_eq!(record.value, (time % 2 == 0).then_some(&time.to_be_bytes()[..]));
         record.headers.read_into(&headers);
         assert_eq!(
             (headers.len(), headers.last("trace").unwrap().value.as_deref()),

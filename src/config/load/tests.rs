@@ -144,7 +144,7 @@ fn java_properties_file_matches_the_builder_in_every_encoding() {
     }
 }
 
-const NATIVE_SETTINGS: [(&str, &str); 37] = [
+const NATIVE_SETTINGS: [(&str, &str); 38] = [
     ("bootstrap_servers", "a:1,b:2"),
     ("client_id", "me"),
     ("processing_guarantee", "exactly-once"),

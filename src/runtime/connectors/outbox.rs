@@ -249,7 +249,11 @@ impl Outbox {
                 (.., Some(key)) => partition_of(key, partitions),
                 (.., None) => (route.keyless_partition_seed % partitions as u64) as i32,
             };
-            let rules = (item.target == Target::Topic).then_some(self.rules).unwrap_or_default();
+            let rules = if item.target == Target::Topic {
+                self.rules
+            } else {
+                TopicRules::default()
+            };
             let sent = item.record.lend(topic, |record| {
                 rules.check_size(&route.topic, record, usize::MAX, producer)?;
                 producer.send(record)

@@ -47,7 +47,9 @@ fn abort_during_step(step: u32, after: Duration) {
             if entered > 2 && PHASE.load(Ordering::SeqCst) == step {
                 std::process::abort();
             }
-            while PHASE.load(Ordering::SeqCst) == step {}
+            while PHASE.load(Ordering::SeqCst) == step {
+                std::hint::spin_loop();
+            }
             // Give up: the step always finishes before the delay has passed.
             if entered > 40 {
                 std::process::exit(0);

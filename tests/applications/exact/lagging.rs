@@ -117,7 +117,7 @@ async fn a_source_that_is_steadily_behind_recovers_from_a_pause() {
     let write_for = async |steps, is_paused: bool| {
         for n in 0..steps {
             env.write("in", [("a", n, now_ms())]);
-            env.write("other", Some(("b", n, now_ms() - 3_000)).filter(|_| !is_paused));
+            env.write("other", (!is_paused).then_some(("b", n, now_ms() - 3_000)));
             sleep(millis(50)).await;
         }
         app.metrics().records_out_of_order

@@ -10,7 +10,7 @@ use std::{
 };
 
 use futures::future::join_all;
-use millstream::{ErrorKind, prelude::*};
+use millstream::{ErrorKind, TopologyChanges, prelude::*};
 
 use super::site::*;
 use crate::support::write_timed;
@@ -23,7 +23,7 @@ fn totals(builder: &StreamsBuilder) {
     let orders = builder.stream::<String, i64>("in");
     let priced = orders
         .select_key(|_, n| format!("c{}", n % 7))
-        .join(&customers, |_, n, factor| n * factor);
+        .join(&customers, |n, factor| n * factor);
     let regions = priced.group_by(|customer, _| format!("region of {customer}"));
     regions.reduce_with(|a, b| a + b, "totals").to_stream().to("out");
 }
@@ -36,7 +36,7 @@ fn window_totals(builder: &StreamsBuilder) {
     let sums = windowed
         .emit(EmitStrategy::OnWindowClose)
         .reduce_with(|a, b| a + b, "sums");
-    let all = sums.to_stream().filter_map(|_, sum| Some(("all".to_owned(), sum?)));
+    let all = sums.to_stream().filter_map(|_, sum| Some(("all".to_owned(), (*sum)?)));
     all.group_by_key()
         .reduce_with(|a, b| a + b, "totals")
         .to_stream()

@@ -216,7 +216,7 @@ impl<'a> Site<'a> {
     fn check_outputs(&self) {
         let last = BTreeMap::from_iter(self.data.payments.iter().map(|payment| (&payment.card, payment)));
         for (card, payment) in last {
-            let expected = Some(&payment.decisions[4]).filter(|_| *card != self.data.erased);
+            let expected = (*card != self.data.erased).then_some(&payment.decisions[4]);
             until(&format!("Redis has {expected:?} for {card}"), || {
                 let row = self.redis.cli(&format!("GET last:{card}")).unwrap();
                 serde_json::from_str::<Value>(&row).ok().as_ref() == expected
