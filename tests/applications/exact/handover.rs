@@ -53,7 +53,7 @@ async fn an_instance_that_has_closed_cleanly_is_not_fenced() {
     close(second).await;
     count_to(&cluster, 2).await;
     tokio::time::sleep(seconds(1)).await;
-    assert_eq!(producers(), before);
+    assert_eq!(producers(), before + 1, "only this test has created a producer");
     close(first).await;
 }
 

@@ -88,6 +88,7 @@ async fn an_old_request_to_a_replaced_reply_topic_counts_only_after_a_reset() {
 fn with_dead_letters(app: KafkaStreamsBuilder) -> KafkaStreamsBuilder {
     app.handlers(Handlers {
         dead_letter_topic: Some("labels".into()),
+        deserialization: std::sync::Arc::new(LogAndContinue),
         ..skip_failed()
     })
 }
@@ -142,6 +143,9 @@ async fn a_replayed_dead_letter_counts_once_in_each_version_and_role() {
             site.promote(id).await;
             totals.push(site.table()["a"]);
         }
+        // A live version that has counted the original cannot write the results of the replay.
+        let letters = site.values("labels", "a").into_iter().filter(|n| *n == 10).count();
+        assert_eq!(letters, 1 + usize::from(promotes_first));
     }
     assert_eq!(totals, [1_111; 8]);
 }

@@ -6,7 +6,7 @@ use super::{
     tables::{Database, summing},
     *,
 };
-use crate::support::drain;
+use crate::support::{close, drain};
 
 const TOPIC: &str = "v1-millstream-versions";
 
@@ -52,7 +52,7 @@ async fn versions_of_the_earlier_release_lose_no_row_that_their_output_topic_lac
             .await
         };
         site.write("payments", [("a", 5, ago(20 * DAY)), ("b", 6, ago(20 * DAY))]);
-        let (old, _new) = (up(1).await, up(2).await);
+        let (old, new) = (up(1).await, up(2).await);
         if has_been_replaced {
             site.promote("v2").await;
         }
@@ -61,13 +61,14 @@ async fn versions_of_the_earlier_release_lose_no_row_that_their_output_topic_lac
         let compacted = [("cleanup.policy", "compact")];
         (site.cluster.create_topic("v1-millstream-rows-decisions", 2, &compacted)).unwrap();
         rewrite(&site, as_released);
+        let third = site.rejection(site.v(3), summing("payments", 1, "decisions")).await;
+        assert_says(&third, "stop all instances of all versions");
+        for app in [old, new] {
+            close(app).await;
+        }
+        let (old, _new) = (up(1).await, up(2).await);
         for id in &["v2", "v1"][usize::from(has_been_replaced)..] {
-            assert_says(
-                &site.try_promote(Promotion::of(*id)).await.unwrap_err(),
-                "--accept-doubt",
-            );
-            let promoted = site.try_promote(Promotion::of(*id).accept_doubt()).await.unwrap();
-            assert_says(&promoted.caveats[0], "in doubt: an earlier release");
+            site.promote(id).await;
         }
         drain(old).await;
         site.write("payments", [("a", 1, now_ms())]);

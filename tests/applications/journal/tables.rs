@@ -95,7 +95,8 @@ async fn an_erased_key_leaves_a_sink_although_its_topic_has_expired_and_returns_
         _ => Correction::Keep,
     });
     let _new = site.up(app(2), summing(source, 10, "decisions")).await;
-    site.promote("v2").await;
+    // This sink stores no offset.
+    site.try_promote(Promotion::of("v2").accept_doubt()).await.unwrap();
     (site.until("the sink has the new rows", || database.rows() == rows([("a", 50)]))).await;
     site.expire("decisions");
     site.promote("v1").await;

@@ -149,7 +149,7 @@ async fn an_async_operator_can_be_removed_once_it_has_caught_up_and_can_return()
             let parts = [
                 "async operator echo-held-records is removed",
                 "5 are pending",
-                "catch up",
+                "CloseOptions::drain",
             ];
             env.assert_rejected(protocol, without_operator(), &parts).await;
             let working = || with_operator(|_, input| echo(input).to("out"));

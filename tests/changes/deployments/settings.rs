@@ -306,7 +306,7 @@ async fn a_longer_grace_period_before_a_roll_up_needs_a_full_stop() {
         .await
         .err()
         .unwrap();
-    assert!(error.to_string().contains("stop all its instances"), "{error}");
+    assert!(error.to_string().contains("close all instances"), "{error}");
     env.close(app).await.unwrap();
     env.write("in", (15..30).chain([200]).map(click));
     env.run_with_protocol(classic, roll_up(t, hours(1))).await;
@@ -360,7 +360,7 @@ async fn a_shorter_grace_period_before_a_roll_up_needs_a_full_stop_too() {
     let app = env.start(app, roll_up(t, hours(1))).await;
     app.until_running(env.time_left()).await.unwrap();
     let next = classic().start_on(env.cluster.clone(), roll_up(t, minutes(1))).await;
-    assert!(next.is_err_and(|error| error.to_string().contains("stop all its instances")));
+    assert!(next.is_err_and(|error| error.to_string().contains("close all instances")));
     env.close(app).await.unwrap();
     env.run_as(classic(), roll_up(t, minutes(1))).await.unwrap();
 }

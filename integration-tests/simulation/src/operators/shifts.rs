@@ -110,13 +110,13 @@ impl Branch {
 
     fn expected(self) -> BTreeMap<i64, i64> {
         let mut results = BTreeMap::new();
-        for (key, value, _) in input().filter(|(_, value, _)| self.keeps(*value)) {
+        let has_result = |value: i64| self.keeps(value) && (value > 1 || self.kind != Kind::Suppressed);
+        for (key, value, _) in input().filter(|(_, value, _)| has_result(*value)) {
             *results.entry(self.key(key)).or_default() += match self.kind {
-                Kind::Count => 1,
+                Kind::Count | Kind::Suppressed => 1,
                 Kind::Sum => value,
                 Kind::TableJoin => value * (self.key(key) + 2),
                 Kind::StreamJoin => 2 * value,
-                Kind::Suppressed => i64::from(value > 1),
             };
         }
         results

@@ -38,7 +38,7 @@ pub(super) fn apply(planner: &Planner<'_>, plan: &mut Plan, output: &String) -> 
             i64::MAX => (i64::MAX, reason.clone()),
             _ => (
                 until.saturating_sub(switch.clock).max(held_ms),
-                format!("up to the event time {until}, {reason}"),
+                format!("{reason} up to the event time {until}"),
             ),
         };
         plan.add(output, Verdict::InDoubt(ms), reason);

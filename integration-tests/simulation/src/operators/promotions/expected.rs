@@ -20,7 +20,11 @@ type Results = Vec<(i64, i64)>;
 /// Returns the findings of all promotions. One that only announces repeated results excuses no loss, so it is left out.
 fn findings(run: &Run) -> impl Iterator<Item = &Finding> {
     let plans = run.switches().iter().flat_map(|switch| &switch.plan);
-    (plans.flat_map(|plan| &plan.findings)).filter(|finding| !finding.reason.ends_with("may be repeated"))
+    (plans.flat_map(|plan| &plan.findings)).filter(|finding| !announces_only_repeats(&finding.reason))
+}
+
+fn announces_only_repeats(reason: &str) -> bool {
+    reason.ends_with("may be repeated") || reason.contains("may be repeated up to")
 }
 
 /// Returns the worst verdict of any promotion for an output.
