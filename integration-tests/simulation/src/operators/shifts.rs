@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use millstream::internal::dsl::manifest::{Manifest, Shift};
 use millstream::prelude::*;
-use millstream::testing::Run;
+use millstream::testing::{Faults, Run};
 
 use super::{Case, INPUT, START_MS, Setup, Suite};
 
@@ -197,7 +197,12 @@ fn case(setup: &mut Setup) -> Result<Case, String> {
     if has_names && !edits.iter().any(|edit| edit.starts_with("branch ")) {
         simulator = simulator.expecting_acceptance(Vec::new());
     }
-    let needs_no_stop = has_names && is_rolling && edits.iter().all(|edit| edit.starts_with("filter"));
+    // A fault can make a rolling restart time out.
+    let needs_no_stop =
+        has_names && is_rolling && edits.iter().all(|edit| edit.starts_with("filter")) && setup.next_below(2) == 0;
+    if needs_no_stop {
+        simulator = simulator.faults(Faults::none());
+    }
     let label = format!("{}, {}", edits[0], if has_names { "with its names" } else { "shifted" });
     let mut case = Case::new(simulator, move |run| {
         if needs_no_stop && !has_happened(run, "rolling restart") {
