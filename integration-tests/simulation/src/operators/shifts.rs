@@ -185,8 +185,9 @@ fn case(setup: &mut Setup) -> Result<Case, String> {
     {
         simulator = simulator.topic(topic, setup.partitions);
     }
-    simulator = simulator.timed_records(RATES, I64Serde, I64Serde, (0..KEYS).map(|key| (key, key + 2, 1)));
-    simulator = simulator.written_at(millis(0));
+    for key in 0..KEYS {
+        simulator = (simulator.timed_records(RATES, I64Serde, I64Serde, [(key, key + 2, 1)])).written_at(millis(0));
+    }
     for (record, n) in input().zip(0..) {
         for topic in SOURCES {
             simulator = (simulator.timed_records(topic, I64Serde, I64Serde, [record])).written_at(millis(n * 45));
