@@ -93,7 +93,7 @@ public class Application {
             .groupBy((customer, region) -> region).count().toStream().mapValues(count -> "" + count).to("totals");
         orders.join(builder.<String, String>stream("payments"), (order, payment) -> order,
             JoinWindows.ofTimeDifferenceAndGrace(Duration.ofMinutes(1), Duration.ofMinutes(1))).to("paid");
-        builder.<String, String>stream("clicks").groupByKey().windowedBy(TimeWindows.ofSizeWithNoGrace(Duration.ofSeconds(2))).count()
+        builder.stream("clicks", text).groupByKey().windowedBy(TimeWindows.ofSizeWithNoGrace(Duration.ofSeconds(2))).count()
             .suppress(Suppressed.untilWindowCloses(Suppressed.BufferConfig.unbounded())).toStream()
             .map((window, count) -> KeyValue.pair(window.key() + "@" + window.window().start(), "" + count)).to("windows");
     }

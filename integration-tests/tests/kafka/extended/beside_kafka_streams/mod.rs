@@ -34,7 +34,8 @@ impl Java {
         let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("java/Application.java");
         let libs = kafka_streams_libs().unwrap().join("*");
         let mut process = Command::new("java")
-            .args(["-Xmx256m", "-Dorg.slf4j.simpleLogger.defaultLogLevel=error", "-cp"])
+            .args(["-Xmx256m", "--enable-native-access=ALL-UNNAMED"])
+            .args(["-Dorg.slf4j.simpleLogger.defaultLogLevel=error", "-cp"])
             .arg(libs)
             .arg(source)
             .args([topology, bootstrap, application_id])
