@@ -164,7 +164,7 @@ impl Request {
             clock: 0,
             retimed: None,
             old_clock: None,
-            own_clock: None,
+            leading_source: None,
             finished_until: [None; 2],
             remains: None,
             in_doubt_from: None,

@@ -218,7 +218,7 @@ impl Coordinator<'_> {
         }
         self.event_times.compare_recent(&mut self.log, &self.old).await?;
         self.compare_event_times(switch).await?;
-        switch.own_clock = self.new.clocks().max().filter(|clock| *clock > 0);
+        switch.leading_source = self.leading_source();
         switch.clock = self.old.clocks().chain(self.new.clocks()).fold(0, i64::max);
         Ok(self.plan(switch).require_consent(switch)?)
     }
@@ -229,6 +229,20 @@ impl Coordinator<'_> {
         self.event_times.compare_newest(&self.log, &self.old, &self.new).await?;
         switch.retimed = switch.retimed.take().or_else(|| self.event_times.retimed.clone());
         Ok(())
+    }
+
+    /// See [`Switch::leading_source`].
+    fn leading_source(&self) -> Option<(String, i64)> {
+        let [old, new] = [&self.old, &self.new].map(|version| version.program(&self.log).sources);
+        let times = (self.old.inputs.iter()).map(|(partition, input)| (input.time_ms(), &*partition.topic));
+        let shared = times.clone().filter(|(_, topic)| new.contains(*topic));
+        let others_ms = shared
+            .map(|(ms, _)| ms)
+            .chain(self.new.clocks())
+            .max()
+            .filter(|ms| *ms > 0)?;
+        let (ms, topic) = (times.filter(|(_, topic)| old.contains(*topic) && !new.contains(*topic))).max()?;
+        Some((topic.to_owned(), ms - others_ms))
     }
 
     fn is_retimed(&self, switch: &Switch) -> bool {
@@ -368,7 +382,7 @@ impl Coordinator<'_> {
         }
         self.new.require_step(&mut self.log, switch.step, "paused").await?;
         let own = self.new.clocks().fold(0, i64::max);
-        switch.own_clock = Some(own).filter(|clock| *clock > 0);
+        switch.leading_source = self.leading_source();
         let limit = own.max(self.log.timer.now().wall_ms + MAX_AHEAD_MS);
         if let Some(clock) = self.old.clocks().find(|clock| *clock > limit && switch.force.is_none()) {
             return Err(rejection(format!(

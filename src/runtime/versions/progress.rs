@@ -41,6 +41,11 @@ impl InputProgress {
         processed_below(self.committed.offset, &self.committed.metadata)
     }
 
+    /// Returns the highest timestamp that has been processed, or -1.
+    pub(super) fn time_ms(&self) -> i64 {
+        CommittedMetadata::decode(&self.committed.metadata).partition_time
+    }
+
     fn unprocessed(&self) -> Range<i64> {
         self.processed().max(self.log.start)..self.log.end
     }

@@ -559,7 +559,8 @@ fn operators_equal_their_models() {
     let late_writes = [5_106, 5_764];
     // These have another event time for a few records of an expired source, a late record or a timer that a dead version
     // has not reached, an output that loses its records during a promotion, and an event time that first differs during one.
-    let promotions = [48, 198, 1_099, 697, 1_243];
+    // In 204, the journal has lost a record whose call is in doubt. In 206, the follower lags in a source of both versions.
+    let promotions = [48, 198, 1_099, 697, 1_243, 204, 206];
     for suite in millstream_simulation::operators::SUITES {
         let known = match suite.name {
             "rolling" => &late_writes[..],

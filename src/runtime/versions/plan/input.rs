@@ -2,7 +2,10 @@
 use std::collections::BTreeMap;
 
 use super::{Plan, Planner, Verdict};
-use crate::dsl::internal::paths::{Memory, Needs, OutputPaths};
+use crate::{
+    dsl::internal::paths::{Memory, Needs, OutputPaths},
+    runtime::versions::service::InDoubt,
+};
 
 /// What the new version lacks of a source.
 pub(super) struct Loss<'a> {
@@ -59,6 +62,7 @@ fn affects_until(planner: &Planner<'_>, loss: &Loss<'_>, output: &str) -> Option
 }
 
 pub(super) fn check(planner: &Planner<'_>, plan: &mut Plan, output: &str, sources: &BTreeMap<String, Needs>) {
+    let repeats_from = (planner.switch.in_doubt_from).filter(|_| planner.switch.force == Some(InDoubt::Repeat));
     for loss in losses(planner, sources) {
         let Memory {
             store, recursive_store, ..
@@ -74,6 +78,9 @@ pub(super) fn check(planner: &Planner<'_>, plan: &mut Plan, output: &str, source
                 format!("the store {store} depends through count_only_if, where each result decides later ones")
             }
             (None, _, Some(until)) => format!("its results depend until event time reaches {until}"),
+            (None, _, None) if repeats_from.is_some_and(|from| from <= loss.clock) => {
+                "the results in doubt may depend".to_owned()
+            }
             (None, _, None) => continue,
         };
         let Loss { topic, before, .. } = loss;

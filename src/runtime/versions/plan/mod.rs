@@ -26,7 +26,7 @@ use crate::{
     runtime::topics::Topic,
 };
 
-/// How far the clock of a follower that has caught up can be behind, apart from its `max_delay` and its bounds.
+/// How far the sources of a service usually are apart, beside `max_delay` and the bounds of sorting.
 const USUAL_LAG_MS: i64 = 5_000;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -173,14 +173,13 @@ impl Planner<'_> {
                 plan.add(output, Verdict::InDoubt(i64::MAX), reason);
             }
         }
-        let ahead_ms = (self.switch.own_clock).map_or(0, |own| self.switch.clock.saturating_sub(own));
-        let bound_ms = new.sort_bounds_ms.values().copied().max().unwrap_or(0);
-        let usual_ms = (USUAL_LAG_MS + bound_ms).saturating_add_unsigned(new.max_delay_ms);
-        let dropped = old.sources.difference(&new.sources).next();
-        if let Some(topic) = dropped.filter(|_| difference.uses_clock && ahead_ms > usual_ms) {
+        let bounds = old.sort_bounds_ms.values().chain(new.sort_bounds_ms.values());
+        let usual_ms = (USUAL_LAG_MS + bounds.max().unwrap_or(&0)).saturating_add_unsigned(new.max_delay_ms);
+        let leading = (self.switch.leading_source.clone()).filter(|(_, ms)| difference.uses_clock && *ms > usual_ms);
+        if let Some((topic, ahead_ms)) = leading {
             let Switch { from, to, .. } = self.switch;
             let reason = format!(
-                "{from} also reads {topic}, and its clock is {ahead_ms} ms ahead; {to} would skip that time and withhold the \
+                "{from} also reads {topic}, which is {ahead_ms} ms ahead; {to} would skip that time and withhold the \
                  timers and windows that are due in it; wait until the input of {to} has caught up"
             );
             plan.add(output, Verdict::InDoubt(ahead_ms), reason);

@@ -236,9 +236,9 @@ pub struct Switch {
     /// If the versions have different event times, `from` drains to this clock, and `clock` is that of `to` at the same source offsets.
     #[serde(default)]
     pub old_clock: Option<i64>,
-    /// The clock of `to` before the drain.
+    /// The latest source that only `from` reads, and how far it was ahead of all other input before the drain.
     #[serde(default)]
-    pub own_clock: Option<i64>,
+    pub leading_source: Option<(String, i64)>,
     /// For `from` and `to`, the time up to which `finish` has closed its windows.
     #[serde(default)]
     pub finished_until: [Option<i64>; 2],

@@ -201,6 +201,8 @@ impl Delays {
         // A source with a time of its own is sorted, so all its outputs depend on the clock.
         let is_sorted = a.shift_ms.or(b.shift_ms).is_some();
         match output {
+            // The follower cannot repeat what the journal had lost.
+            "called" if is_forced && self.journals_expire() => false,
             "called" => has_same_times || !(is_forced || is_sorted),
             "paired" => has_all && is_symmetric(a) && is_symmetric(b),
             "windows" | "priced" | "recent" | "totals" => has_all,
