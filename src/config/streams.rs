@@ -164,7 +164,7 @@ pub struct StreamsConfig {
     pub(crate) missing_topic_timeout: Duration,
     pub(crate) expiring_outputs: Vec<String>,
     pub(crate) accepts_unchecked_topics: bool,
-    pub(crate) drains_on_close: bool,
+    pub(crate) drain_timeout: Duration,
     pub(crate) restore_batch_records: usize,
     pub(crate) rewind_stream_time: Option<i64>,
     pub(crate) move_state_from: Option<String>,
@@ -228,7 +228,7 @@ impl StreamsConfig {
             missing_topic_timeout: Duration::from_secs(10),
             expiring_outputs: Vec::new(),
             accepts_unchecked_topics: false,
-            drains_on_close: false,
+            drain_timeout: Duration::ZERO,
             restore_batch_records: 1000,
             rewind_stream_time: None,
             move_state_from: None,
@@ -491,11 +491,12 @@ impl StreamsConfig {
         self
     }
 
-    /// Makes every close of this instance [drain](crate::CloseOptions::drain), also on SIGTERM. Default: `false`.
+    /// Makes every close of this instance [drain](crate::CloseOptions::drain), also on SIGTERM. The drain may take
+    /// this long, in addition to the close timeout. Default: zero, for no drain.
     ///
     /// Set it only for the run before a change of repartition topics. While other instances continue, a drain cannot succeed.
-    pub fn drain_on_close(mut self, yes: bool) -> Self {
-        self.drains_on_close = yes;
+    pub fn drain_on_close(mut self, timeout: Duration) -> Self {
+        self.drain_timeout = timeout;
         self
     }
 

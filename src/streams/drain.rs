@@ -19,12 +19,12 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 const EMPTY_FOR: Duration = Duration::from_secs(1);
 
 impl KafkaStreams {
-    pub(super) async fn drain_and_close(self, options: CloseOptions) -> Result<()> {
-        let (start, limit) = (Instant::now(), options.preparation_timeout());
+    pub(super) async fn drain_and_close(self, limit: Duration, options: CloseOptions) -> Result<()> {
         let progress = self.handle.running()?.progress.clone();
+        let start = Instant::now();
         // Only the state after the last commit counts.
         timeout(limit, self.drain()).await.unwrap_or(Ok(()))?;
-        let rest = options.timeout.saturating_sub(start.elapsed());
+        let rest = options.timeout.saturating_add(limit.saturating_sub(start.elapsed()));
         self.stop(options.timeout(rest), false).await?;
         let cause = match blocking(move || progress.in_flight()).await {
             Ok(None) => {
@@ -37,7 +37,7 @@ impl KafkaStreams {
         let message = format!("the instance has closed, but could not drain within {limit:?}: {cause}");
         Err(Error::new(ErrorKind::Timeout, message).advised(
             "nothing is lost; start the same program again, and close all its instances at the same time, each with a drain \
-             and, for a backlog, a longer timeout",
+             whose timeout covers the backlog and the longest max_delay or sort_within",
         ))
     }
 

@@ -302,13 +302,17 @@ impl KafkaStreams {
     }
 
     fn closing(self, options: CloseOptions) -> SyncFuture<Result<()>> {
-        let drains = options.drains
-            || self
-                .handle
-                .running()
-                .is_ok_and(|running| running.config.drains_on_close);
-        match drains && !options.timeout.is_zero() {
-            true => Box::pin(self.drain_and_close(options)),
+        let configured = self
+            .handle
+            .running()
+            .map_or(Duration::ZERO, |running| running.config.drain_timeout);
+        let own = if options.drains {
+            options.preparation_timeout()
+        } else {
+            Duration::ZERO
+        };
+        match !configured.max(own).is_zero() && !options.timeout.is_zero() {
+            true => Box::pin(self.drain_and_close(configured.max(own), options.timeout(options.timeout - own))),
             false => self.stop(options, !options.remains_in_group),
         }
     }
@@ -433,7 +437,7 @@ impl KafkaStreamsBuilder {
         transaction_timeout(timeout: Duration);
         rebalance_timeout(timeout: Duration);
         startup_timeout(timeout: Duration);
-        drain_on_close(yes: bool);
+        drain_on_close(timeout: Duration);
         missing_topic_timeout(timeout: Duration);
         accept_expired_results(topic: impl Into<String>);
         accept_unchecked_topics(yes: bool);

@@ -4,7 +4,7 @@ use std::{
     hash::{DefaultHasher, Hash, Hasher},
 };
 
-use millstream::internal::dsl::manifest::without_numbers;
+use millstream::internal::dsl::manifest::{is_subscription, without_numbers};
 
 use super::parse::{Operator, Operators};
 
@@ -23,7 +23,8 @@ pub(super) struct Shape {
 const MAX_UPSTREAM_STEPS: usize = 32;
 
 pub(super) fn is_repartition(topic: &str) -> bool {
-    topic.ends_with("-repartition")
+    // A description has no application ID before the name.
+    topic.ends_with("-repartition") || is_subscription(&format!("-{topic}"))
 }
 
 pub(super) fn hash(value: impl Hash) -> u64 {

@@ -314,3 +314,29 @@ fn removing_an_async_operator_drops_its_held_records() {
         "{text}"
     );
 }
+
+#[test]
+fn the_call_for_a_shifted_foreign_key_join_keeps_all_its_names() {
+    let version = |is_shifted: bool, call: &str| {
+        describe(|builder| {
+            let names = Vec::from_iter(call.split('"').skip(1).step_by(2));
+            builder.keep_names(names.chunks(2).map(|pair| (pair[0], pair[1])));
+            let clicks = builder.stream::<String, String>("clicks");
+            if is_shifted {
+                clicks.filter(|_, _| true).to("copy");
+            }
+            let [orders, customers] = ["orders", "customers"].map(|topic| builder.table::<String, String>(topic));
+            let joined = orders.join_on(&customers, String::clone, |_, name| name.clone());
+            joined
+                .group_by(|_, name| (name.clone(), 1_i64))
+                .count()
+                .to_stream()
+                .to("counts");
+        })
+    };
+    let (outcome, text) = diff(&version(false, ""), &version(true, ""));
+    assert_eq!(outcome, Ok(Exit::StateLost), "{text}");
+    let call = text.lines().find(|line| line.contains("builder.keep_names(")).unwrap();
+    let (outcome, text) = diff(&version(false, ""), &version(true, call));
+    assert_eq!(outcome, Ok(Exit::Done), "{text}");
+}

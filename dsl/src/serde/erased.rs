@@ -8,6 +8,7 @@ use super::{SharedSerde, write_key};
 pub struct AnyTypeSerde {
     serde: Arc<dyn Any + Send + Sync>,
     pub type_name: &'static str,
+    encoding: fn(&Self) -> Option<String>,
 }
 millstream_record::opaque_debug!(AnyTypeSerde { type_name });
 
@@ -16,7 +17,12 @@ impl AnyTypeSerde {
         Self {
             serde: Arc::new(serde),
             type_name: std::any::type_name::<T>(),
+            encoding: |own| own.of::<T>()?.encoding(),
         }
+    }
+
+    pub(crate) fn encoding(&self) -> Option<String> {
+        (self.encoding)(self)
     }
 
     /// Returns the typed serde, or `None` if it is not a serde of `T`.

@@ -32,6 +32,10 @@ impl<V> GroupedChangeSerde<V> {
 }
 
 impl<V> Serde<GroupedChange<V>> for GroupedChangeSerde<V> {
+    fn encoding(&self) -> Option<String> {
+        Some(format!("changes of {}", self.0.encoding()?))
+    }
+
     fn serialize(&self, change: &GroupedChange<V>, out: &mut Vec<u8>) -> Result<(), SerdeError> {
         match (&change.new, &change.old) {
             (None, None) => return Err(SerdeError::new("an update with neither an old nor a new value")),

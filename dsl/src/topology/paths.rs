@@ -30,6 +30,8 @@ pub struct Paths {
     pub unrepeatable: Vec<String>,
     /// The source topics whose records wait to be sorted.
     pub sorted: BTreeSet<String>,
+    /// For how long a partition of each source topic is awaited.
+    pub waits_ms: BTreeMap<String, i64>,
     /// The source topics whose event time is not their Kafka timestamp.
     pub extracted_times: BTreeSet<String>,
     pub cut_over: Option<i64>,
@@ -165,8 +167,16 @@ impl TopologyPlan<'_> {
         let unrepeatable = side_effects.clone().filter(|node| data.is_unrepeatable(node));
         let order = self.order_plan();
         let extracted_times = data.history.journal.extracted_times.keys();
+        let stores = data.needs(None);
+        let wait = |topic: &String| {
+            (
+                topic.clone(),
+                i64::try_from(self.wait_for(topic).as_millis()).unwrap_or(i64::MAX),
+            )
+        };
         Paths {
-            stores: data.needs(None),
+            waits_ms: stores.keys().map(wait).into_map(),
+            stores,
             outputs: ends
                 .into_iter()
                 .map(|(name, ends)| (name, data.paths_to(&ends)))

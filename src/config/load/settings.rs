@@ -159,8 +159,8 @@ settings! { |c, v|
         client_id ["client.id"] = "application ID, and instance name or process ID", "a name" => c.client_id = v.non_empty();
         /// Time for `start` to reach the brokers and join the group.
         startup_timeout [] = "`25s`", DURATION => c.startup_timeout = v.duration()?;
-        /// Closing first [empties the repartition topics](deploying-changes.md#drain).
-        drain_on_close [] = "`false`", YES_OR_NO => c.drains_on_close = v.yes_or_no()?;
+        /// Time for which closing first [empties the repartition topics](deploying-changes.md#drain).
+        drain_on_close [] = "`0s`", DURATION => c.drain_timeout = v.duration()?;
         /// Wait for a missing source or dead-letter topic.
         missing_topic_timeout [] = "`10s`", DURATION => c.missing_topic_timeout = v.duration()?;
         /// Output topics, or `*`, that may get [results older than their retention](errors.md#results-older-than-the-retention).

@@ -39,7 +39,7 @@ pub(super) fn describe(c: &StreamsConfig) -> String {
             c.missing_topic_timeout,
             &c.expiring_outputs,
             c.accepts_unchecked_topics,
-            c.drains_on_close
+            c.drain_timeout
         ),
         (
             c.restore_batch_records,
@@ -161,7 +161,7 @@ const NATIVE_SETTINGS: [(&str, &str); 38] = [
     ("transaction_timeout", "20 s"),
     ("rebalance_timeout", "90s"),
     ("startup_timeout", "7s"),
-    ("drain_on_close", "true"),
+    ("drain_on_close", "2m"),
     ("missing_topic_timeout", "8s"),
     ("accept_expired_results", "alerts, scores"),
     ("accept_unchecked_topics", "true"),
@@ -194,7 +194,7 @@ fn native_config() -> StreamsConfig {
         .accept_expired_results("alerts")
         .accept_expired_results("scores")
         .accept_unchecked_topics(true)
-        .drain_on_close(true)
+        .drain_on_close(Duration::from_secs(120))
         .topology_changes(TopologyChanges::Never)
         .join_kafka_streams(true)
         .client(Client::Native)

@@ -83,6 +83,76 @@ async fn a_count_may_gain_an_output_but_no_twin_without_a_name() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn no_call_is_advised_if_two_operators_could_be_the_old_one() {
+    let site = Site::new(1);
+    let topology = |is_extended: bool| {
+        exact(|builder| {
+            let payments = builder.stream::<String, i64>("payments");
+            let all = payments.group_by_key().count().to_stream();
+            all.to("out");
+            if is_extended {
+                all.to("other");
+                (payments
+                    .filter(|_, cents| *cents > 9)
+                    .group_by_key()
+                    .count()
+                    .to_stream())
+                .to("out");
+            }
+        })
+    };
+    site.write("payments", [(card(0), 1, now())]);
+    site.run(topology(false)).await.unwrap();
+    let error = site.run(topology(true)).await.unwrap_err();
+    assert_says(&error, "name the added operator");
+    assert_eq!(printed_call(&error), []);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_added_store_adopts_no_rows_from_before_the_manifest() {
+    let site = Site::new(1);
+    let topology = |stores: &[&str]| {
+        exact(|builder| {
+            let cards = builder.stream::<String, i64>("payments").group_by_key();
+            stores
+                .iter()
+                .for_each(|store| cards.count_with(*store).to_stream().to("out"));
+        })
+    };
+    site.write("payments", [(card(0), 1, now())]);
+    site.run(topology(&["kept", "stale"])).await.unwrap();
+    delete_manifest(&site, "shop");
+    site.run(topology(&["kept"])).await.unwrap();
+    let error = site.run(topology(&["kept", "stale"])).await.unwrap_err();
+    assert_says(&error, "delete the topic shop-stale-changelog");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn records_in_a_repartition_topic_keep_their_encoding() {
+    let site = Site::new(1);
+    let topology = |has_floats: bool| {
+        let builder = StreamsBuilder::like_kafka_streams();
+        let payments = builder.stream::<String, i64>("payments");
+        match has_floats {
+            false => payments.repartition_with(Repartitioned::named("cents")).to("out"),
+            true => (payments
+                .map_values(|n| *n as f64)
+                .repartition_with(Repartitioned::named("cents")))
+            .map_values(|n| *n as i64)
+            .to("out"),
+        }
+        builder.build().map_err(|error| error.to_string())
+    };
+    site.run(topology(false)).await.unwrap();
+    site.write("shop-cents-repartition", [(card(0), 5, now())]);
+    let error = site.run(topology(true)).await.unwrap_err();
+    assert_says(&error, "were stored as i64 and would be read as f64");
+    site.run(topology(false)).await.unwrap();
+    site.run(topology(true)).await.unwrap();
+    assert_eq!(site.output(), [5]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_store_cannot_change_its_encoding() {
     let site = Site::new(1);
     let run = async |define: fn(KStream<String, i64>)| site.run(exact(|b| define(b.stream("payments")))).await;

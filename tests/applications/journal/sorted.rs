@@ -52,7 +52,12 @@ async fn promotions_and_restarts_keep_the_order() {
             site.start(site.second(), gaps(2)).await,
         );
         progress().await;
-        site.promote("v1").await;
+        // It has the longer bound, which this input does not need.
+        assert_says(
+            &site.try_promote(Promotion::of("v1")).await.unwrap_err(),
+            "v1 waits 1000 ms longer",
+        );
+        site.try_promote(Promotion::of("v1").accept_doubt()).await.unwrap();
         progress().await;
         (old, new)
     };

@@ -122,7 +122,7 @@ async fn an_application_goes_to_exact_and_back_while_its_producers_continue() {
     let exact = || built(StreamsBuilder::exact(), totals);
     let instances = start_two(&env, || env.app(), like_java).await;
     close_all(instances, CloseOptions::default().drain()).await;
-    let instances = start_two(&env, || env.app().drain_on_close(true), exact).await;
+    let instances = start_two(&env, || env.app().drain_on_close(seconds(40)), exact).await;
     close_all(instances, CloseOptions::default()).await;
     // This setting also accepts unprocessed records, so only the totals show whether there were any.
     let instances = start_two(&env, || env.app().topology_changes(TopologyChanges::Always), like_java).await;

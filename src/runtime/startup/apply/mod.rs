@@ -92,7 +92,7 @@ pub(super) async fn apply(
             Action::RecordManifest {
                 unrecorded,
                 awaits_tasks: true,
-            } => recorded.pending = Some(unrecorded.clone()),
+            } => recorded.pending = Some((**unrecorded).clone()),
             Action::RecordManifest { unrecorded, .. } => {
                 manifest::record(session, cluster, (plan, unrecorded), &mut recorded).await?
             }

@@ -41,7 +41,7 @@ pub(in crate::runtime::startup) enum Action {
         corrected: Offsets,
     },
     RecordManifest {
-        unrecorded: UnrecordedManifest,
+        unrecorded: Box<UnrecordedManifest>,
         /// Whether to wait until the instance has a task. Until then, the leader of a classic group may reject this
         /// instance, and the running version must still be able to restart.
         awaits_tasks: bool,

@@ -68,7 +68,7 @@ pub(super) fn record_manifest(review: &Review<'_>, plan: &mut Plan) -> Known {
         }
     }
     plan.actions.push(Action::RecordManifest {
-        unrecorded: UnrecordedManifest { manifest, is_optional },
+        unrecorded: Box::new(UnrecordedManifest { manifest, is_optional }),
         awaits_tasks: may_be_rejected && cx.config.group.is_classic(),
     });
     Ok(())

@@ -80,6 +80,7 @@ impl<'a> Review<'a> {
             plan.empty_group = Some(facts.offsets()?.clone());
         }
         self.check_removed_history(plan)?;
+        self.check_added_stores(plan)?;
         let at_risk = self
             .changes
             .iter()
@@ -151,6 +152,26 @@ impl<'a> Review<'a> {
             {
                 plan.rejections
                     .push(incomplete_source_error(&store.spec.name, partition, range.start));
+            }
+        }
+        Ok(())
+    }
+
+    /// Rejects an added store whose changelog has rows that the manifest does not know, as after a return from Kafka Streams.
+    fn check_added_stores(&self, plan: &mut Plan) -> Known {
+        let is_added = |name: &String| !self.old.stores.contains_key(name) && !self.old.retired.contains_key(name);
+        let stores =
+            (self.new.stores.iter()).filter(|(name, _)| self.has_manifest() && !self.accepts_all() && is_added(name));
+        let changelogs = Vec::from_iter(stores.filter_map(|(name, store)| Some((name, store.changelog_topic()?))));
+        (self.cx.facts).require_bounds(changelogs.iter().map(|(_, topic)| *topic))?;
+        for (name, topic) in changelogs {
+            if self.cx.facts.has_records(Some(topic))? {
+                let message = format!(
+                    "the store {name} is new, but its changelog has rows from an earlier run, which may not match the input \
+                     that has been processed. Remedy: delete the topic {topic}"
+                );
+                plan.rejections
+                    .push(changed(message).store(&**name).advised(OVERRIDE_ADVICE));
             }
         }
         Ok(())

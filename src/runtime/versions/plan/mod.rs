@@ -19,7 +19,7 @@ use difference::Difference;
 use serde::{Deserialize, Serialize};
 pub use tables::TableCut;
 
-use super::service::{InDoubt, Service, Switch, Version, rejection};
+use super::service::{InDoubt, Program, Service, Switch, Version, rejection};
 use crate::{
     dsl::internal::{IntoOrdered, paths::Paths},
     error::Result,
@@ -98,6 +98,7 @@ impl Plan {
             let difference = Difference::between(old.paths_to(output), own);
             input::check(planner, &mut plan, output, difference.sources);
             planner.check_clocks(&mut plan, output, &difference);
+            planner.check_waits(&mut plan, output, &difference);
             if switch.published_tables.contains(output) {
                 tables::cut(planner, &mut plan, output, &difference);
             } else if !is_in_doubt {
@@ -183,6 +184,33 @@ impl Planner<'_> {
                  timers and windows that are due in it; wait until the input of {to} has caught up"
             );
             plan.add(output, Verdict::InDoubt(ahead_ms), reason);
+        }
+    }
+
+    /// The old version decides when the input is complete up to the switch, so a longer wait of the new one ends early there.
+    fn check_waits(&self, plan: &mut Plan, output: &str, difference: &Difference<'_>) {
+        let (old, new, Switch { from, to, .. }) = (&self.old.program, &self.new.program, self.switch);
+        let bound_ms = |program: &Program, topic| program.sort_bounds_ms.get(topic).copied().unwrap_or(0);
+        let wait_ms = |program: &Program, topic| {
+            let recorded = program
+                .paths
+                .as_ref()
+                .and_then(|paths| paths.waits_ms.get(topic).copied());
+            recorded.unwrap_or(program.max_delay_ms.cast_signed().max(bound_ms(program, topic)))
+        };
+        let sources = difference
+            .sources
+            .iter()
+            .filter(|(topic, _)| old.sources.contains(*topic));
+        for (topic, _) in sources.filter(|(_, needs)| difference.uses_clock || needs.of_records.ms > 0) {
+            let ms = (bound_ms(new, topic) - bound_ms(old, topic)).max(wait_ms(new, topic) - wait_ms(old, topic));
+            if ms > 0 {
+                let reason = format!(
+                    "{to} waits {ms} ms longer for {topic} than {from}, but not at the switch, where records that are so late are \
+                     out of order or dropped; to avoid that, give {from} the same sort_within and max_delay first"
+                );
+                plan.add(output, Verdict::InDoubt(ms), reason);
+            }
         }
     }
 

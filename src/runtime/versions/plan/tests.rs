@@ -45,6 +45,7 @@ fn version(define: Define) -> Version {
     define(&builder.stream("in"));
     let program = Program {
         retention_ms: i64::MAX,
+        sources: ["in".to_owned()].into(),
         paths: Some(builder.build().unwrap().plan().paths()),
         ..Program::default()
     };
@@ -110,6 +111,22 @@ fn each_difference_has_a_cut_or_a_verdict() {
     ];
     for (n, (old, new, verdicts, cut)) in cases.into_iter().enumerate() {
         assert_eq!(outcome(service(old, new)), (verdicts, cut), "case {n}");
+    }
+}
+
+#[test]
+fn only_a_longer_wait_before_state_is_in_doubt() {
+    let windows: Define = finals::<1, 0>;
+    let cases = [(windows, "v2", true), (windows, "v1", false), (copy, "v2", false)];
+    for ((define, id, is_in_doubt), is_bound) in cases.into_iter().flat_map(|case| [(case, false), (case, true)]) {
+        let mut service = service(define, define);
+        let program = &mut service.versions.get_mut(id).unwrap().program;
+        match is_bound {
+            true => program.sort_bounds_ms.insert("in".into(), 500),
+            false => program.paths.as_mut().unwrap().waits_ms.insert("in".into(), 1_500),
+        };
+        let verdicts = Vec::from_iter(is_in_doubt.then_some(Verdict::InDoubt(500)));
+        assert_eq!(outcome(service), (verdicts, None), "{id}");
     }
 }
 

@@ -153,6 +153,7 @@ pub fn compare(old: &Manifest, new: &Manifest) -> Vec<Change> {
         changes.extend(upstream_hold_change(old, new));
     }
     changes.extend(needed_values(old, new));
+    changes.extend(misread_topics(old, new));
     changes.extend(builder_change(old, new));
     changes
 }
@@ -172,6 +173,21 @@ fn taken_name_change(name: &String, old: &Manifest, shift: &Shift<'_>) -> Option
     };
     let verdict = rejected(risk, format!("an operator would get the {data} of another"), remedy);
     Some((format!("the generated name {name} {}", shift.taken.get(name)?), verdict))
+}
+
+/// Finds the repartition topics whose built-in encoding changes. A running instance would go on writing the old one.
+fn misread_topics<'a>(old: &'a Manifest, new: &'a Manifest) -> impl Iterator<Item = Change> + 'a {
+    old.topic_encodings.iter().filter_map(|(topic, before)| {
+        Some(Change {
+            name: topic.clone(),
+            what: before.conflict_with(new.topic_encodings.get(topic)?, format_args!("the topic {topic}"))?,
+            verdict: rejected(
+                Risk::RecordsInFlight,
+                "its unprocessed records would give wrong results",
+                DRAIN,
+            ),
+        })
+    })
 }
 
 /// Finds the topics that fed only counts, and now feed an operator that reads values.
@@ -446,12 +462,7 @@ impl NamedStore<'_> {
 
     fn encoding_change(&self, before: &Store) -> Option<(String, Verdict)> {
         let (old, new) = before.encodings.as_ref().zip(self.store.encodings.as_ref())?;
-        let parts = [("keys", &old.key, &new.key), ("values", &old.value, &new.value)];
-        parts.into_iter().find_map(|(part, old, new)| {
-            let (old, new) = old.as_ref().zip(new.as_ref()).filter(|(old, new)| old != new)?;
-            let what = format!("the {part} of {self} were stored as {old} and would be read as {new}");
-            Some((what, self.conflict_verdict(before)))
-        })
+        Some((old.conflict_with(new, self)?, self.conflict_verdict(before)))
     }
 
     fn empty_groups_change(&self, before: &Store) -> Option<(String, Verdict)> {

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 
 use millstream_state::StoreKind;
 
-use super::{Changelog, Kind, Manifest, Partitioner, Setting, Settings, Store, shift::Identity};
+use super::{Changelog, Encodings, Kind, Manifest, Partitioner, Setting, Settings, Store, shift::Identity};
 use crate::{
     ordered::IntoOrdered,
     topology::{
@@ -14,9 +14,9 @@ use crate::{
         analysis::time_flow::TimeFlow,
         kept_names::without_numbers,
         node::{
-            ancestors, children, dependents, descendants, is_internal, is_window_suppression, operator_parts, parents,
-            parents_in_task, partitioning_topics, reachable, reachable_from, store_owner, store_users, topic_readers,
-            topics_read, with_reachable, with_upstream,
+            NodeKind, ancestors, children, dependents, descendants, is_internal, is_window_suppression, operator_parts,
+            parents, parents_in_task, partitioning_topics, reachable, reachable_from, store_owner, store_users,
+            topic_readers, topics_read, with_reachable, with_upstream,
         },
         operator::{Output, TopicKind},
     },
@@ -49,6 +49,14 @@ pub fn manifest_of(topology: &Topology, application_id: &str) -> Manifest {
             let name = topic.full_name(application_id);
             let identity = identity(data, &name, sources, readers);
             manifest.numbered.insert(name, identity);
+        }
+    }
+    for node in data.nodes.iter() {
+        if let NodeKind::Sink { target, factory } = &node.kind
+            && let Some((topic, serdes)) = target.topic().filter(is_internal).zip(factory.serdes())
+        {
+            let (key, value) = (serdes.key.encoding(), serdes.value.encoding());
+            (manifest.topic_encodings).insert(topic.full_name(application_id), Encodings { key, value });
         }
     }
     manifest.table_sources = data.history.journal.tables.iter().map(ToString::to_string).into_set();

@@ -86,6 +86,9 @@ pub struct Manifest {
     /// The stores and repartition topics whose names have a number, as generated ones do.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub numbered: BTreeMap<String, shift::Identity>,
+    /// By repartition topic.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub topic_encodings: BTreeMap<String, Encodings>,
     /// Removed stores whose changelogs still exist.
     pub retired: BTreeMap<String, Retired>,
     /// The text of `Topology::describe`, in an exported manifest.
@@ -131,11 +134,24 @@ pub struct Store {
     encodings: Option<Encodings>,
 }
 
-/// The encodings of a store's rows, as far as they are built in.
+/// The encodings of a store's rows or a topic's records, as far as they are built in.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Encodings {
+pub struct Encodings {
     pub(crate) key: Option<String>,
     pub(crate) value: Option<String>,
+}
+
+impl Encodings {
+    /// Says how `new` would misread the data of `owner`, if it would.
+    fn conflict_with(&self, new: &Self, owner: impl std::fmt::Display) -> Option<String> {
+        let parts = [("keys", &self.key, &new.key), ("values", &self.value, &new.value)];
+        parts.into_iter().find_map(|(part, old, new)| {
+            let (old, new) = old.as_ref().zip(new.as_ref()).filter(|(old, new)| old != new)?;
+            Some(format!(
+                "the {part} of {owner} were stored as {old} and would be read as {new}"
+            ))
+        })
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -241,6 +257,7 @@ impl Manifest {
             && self.history == other.history
             && self.exact == other.exact
             && self.numbered == other.numbered
+            && self.topic_encodings == other.topic_encodings
     }
 
     /// Returns the manifest without encodings and identities, as releases up to 8dcc7d3c have recorded the same topology.
@@ -248,6 +265,7 @@ impl Manifest {
     pub fn outline(&self) -> Self {
         let mut outline = self.clone();
         outline.numbered.clear();
+        outline.topic_encodings.clear();
         outline.stores.values_mut().for_each(|store| store.encodings = None);
         outline
     }

@@ -97,6 +97,13 @@ impl<'a> Shift<'a> {
             shift.pair(&mut before, &mut after, Identity::has_same_topics);
             shift.pair(&mut before, &mut after, Identity::only_gains_or_loses_outputs);
             shift.pair(&mut before, &mut after, Identity::only_gains_or_loses_topics);
+            // If an operator that is left has the old name and could be the same too, the topics do not decide.
+            let is_rival = |old: &Resource<'a>, new: &Resource<'a>| {
+                old.name == new.name && old.identity.only_gains_or_loses_topics(&new.identity)
+            };
+            shift
+                .pairs
+                .retain(|(old, _)| !after.iter().any(|new| is_rival(old, new)));
             taken.retain(|name, _| {
                 !shift
                     .pairs
