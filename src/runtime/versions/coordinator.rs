@@ -147,6 +147,10 @@ impl Coordinator<'_> {
                 self.require_drained(&switch)
                     .await
                     .map_err(|failure| self.drain_failure(&switch, failure))?;
+                if switch.force.is_some() {
+                    // Another instance may have led the earlier phases.
+                    self.old.read(&mut self.log, true).await?;
+                }
                 self.event_times.compare_recent(&mut self.log, &self.old).await?;
                 self.compare_event_times(&mut switch).await?;
                 switch.in_doubt_from = switch.in_doubt_from.into_iter().chain(self.new.unwritten_from()).min();

@@ -178,9 +178,12 @@ impl Delays {
         }
         let mut rows = BTreeMap::from_iter(found.iter().copied());
         rows.retain(|_, sum| *sum > 0);
-        // A live version corrects nothing, and the second payment can arrive after a switch at its own time.
+        // A live version corrects nothing, and the second payment can arrive after a switch at its own time. A follower
+        // without a clock has processed no payment.
         let first = run.switches().first();
-        if program.corrects != Corrects::Nothing && first.is_some_and(|s| s.old_clock.unwrap_or(s.clock) <= ORIGIN) {
+        if program.corrects != Corrects::Nothing
+            && first.is_some_and(|s| s.old_clock.unwrap_or(s.clock) <= ORIGIN || s.clock == 0)
+        {
             rows.retain(|card, _| *card < REPLACED_CARD);
             sums.retain(|card, _| *card < REPLACED_CARD);
         }
