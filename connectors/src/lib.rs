@@ -60,3 +60,7 @@ pub use self::rabbitmq::{RabbitMq, RabbitMqExchange, RabbitMqQueue};
 pub use self::redis::{Redis, RedisStream};
 #[cfg(feature = "sqs")]
 pub use self::sqs::Sqs;
+
+// Only the tests use it; see `Cargo.toml`.
+#[cfg(feature = "_rabbitmq-tests")]
+use amqprs as _;

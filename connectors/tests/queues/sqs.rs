@@ -315,7 +315,7 @@ async fn bad_records_are_rejected_before_anything_is_sent(server: &mut Standard)
 
 async fn fifo_sink_keeps_key_order_and_deduplicates(server: &mut Standard) {
     let queue = server.create("out.fifo");
-    let key = |n: i64| Some(format!("key {}", n % 5).into_bytes()).filter(|_| n % 5 > 0);
+    let key = |n: i64| (n % 5 > 0).then(|| format!("key {}", n % 5).into_bytes());
     let records: Vec<_> = (0..300).map(|n| record(n, key(n), bytes(&n.to_string()))).collect();
     write(&queue, &records[..200]).await.unwrap();
     write(&queue, &records[100..]).await.unwrap();

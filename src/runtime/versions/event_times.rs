@@ -73,6 +73,10 @@ impl<'a> EventTimes<'a> {
             for (partition, range) in &mut ranges {
                 let next = tails.get(&partition.partition).map(|tail| tail.next);
                 range.start = range.start.max(next.unwrap_or(range.end - RECENT_OFFSETS));
+                if range.start == 0 {
+                    // No marker need precede the first records.
+                    tails.entry(partition.partition).or_default().checksum = Some(TimeChecksum(0));
+                }
             }
             let mut differs = false;
             let visit =

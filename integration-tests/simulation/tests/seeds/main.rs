@@ -560,7 +560,7 @@ fn operators_equal_their_models() {
     // These have another event time for a few records of an expired source, a late record or a timer that a dead version
     // has not reached, an output that loses its records during a promotion, and an event time that first differs during one.
     // In 204, the journal has lost a record whose call is in doubt. In 206, the follower lags in a source of both versions.
-    // In 3,420, another instance completes a forced promotion between different event times.
+    // In 3,420, the event times differ only before the first marker of a journal.
     let promotions = [48, 198, 1_099, 697, 1_243, 204, 206, 3_420];
     for suite in millstream_simulation::operators::SUITES {
         let known = match suite.name {

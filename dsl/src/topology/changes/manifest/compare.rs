@@ -175,7 +175,7 @@ fn taken_name_change(name: &String, old: &Manifest, shift: &Shift<'_>) -> Option
     Some((format!("the generated name {name} {}", shift.taken.get(name)?), verdict))
 }
 
-/// Finds the repartition topics whose built-in encoding changes. A running instance would go on writing the old one.
+/// Finds the repartition topics whose built-in encoding changes. A running instance would continue to write the old one.
 fn misread_topics<'a>(old: &'a Manifest, new: &'a Manifest) -> impl Iterator<Item = Change> + 'a {
     old.topic_encodings.iter().filter_map(|(topic, before)| {
         Some(Change {

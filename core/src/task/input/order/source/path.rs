@@ -331,18 +331,19 @@ impl OrderedSource {
         Ok(())
     }
 
-    /// Fails if other records wait than before the restart. Compaction may have replaced the rows of a table.
+    /// Fails if other records wait than before the restart. Compaction may have replaced the rows of a table. A version can find
+    /// more in its source than it had from a journal, and a record without a valid time always waits again.
     fn end_rereading(&mut self, buffer: &Buffer) -> Result<()> {
-        match self.sorter.end_rereading() {
-            (expected, found) if found == expected || (found < expected && self.watermark.rules().is_table) => Ok(()),
-            (expected, found) => buffer.log.accept_loss(
-                &buffer.partition,
-                &format!(
-                    "{expected} records waited to be sorted, but {found} do after the restart, so some would be skipped or \
-                     processed again; the topic has lost some, or their event time has changed"
-                ),
-            ),
+        let (expected, found, untimed) = self.sorter.end_rereading();
+        let are_lost = found < expected && !self.watermark.rules().is_table;
+        if !are_lost && (found <= expected + untimed || self.journal.is_some()) {
+            return Ok(());
         }
+        let message = format!(
+            "{expected} records waited to be sorted, but {found} do after the restart, so some would be skipped or processed \
+             again; the topic has lost some, or their event time has changed"
+        );
+        buffer.log.accept_loss(&buffer.partition, &message)
     }
 
     /// Takes records from the buffer until one is ready.

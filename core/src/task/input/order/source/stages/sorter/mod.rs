@@ -48,6 +48,7 @@ pub(in crate::task::input::order) struct Sorter {
     restored: Option<(i64, Checkpoint)>,
     /// Whether the log has lost the offsets of the held records. They are then released before another is taken.
     is_detached: bool,
+    reread_untimed: u64,
 }
 
 impl Sorter {
@@ -81,6 +82,7 @@ impl Sorter {
             highest_ms: time,
             last_released: last_released.map_or((-1, -1), |(stamp, _, offset)| (stamp.time(), offset)),
             restored,
+            reread_untimed: 0,
             is_detached: false,
         }
     }
@@ -201,15 +203,16 @@ impl Sorter {
     /// Notes a record that is read again. Returns its sort time, unless it was processed before the restart.
     pub(crate) fn reread(&mut self, time: Option<i64>, offset: i64, is_fast: bool) -> Option<i64> {
         self.observe(time.unwrap_or(0), is_fast);
+        self.reread_untimed += u64::from(time.is_none());
         let is_waiting = time.is_none_or(|time| (time, offset) > self.last_released);
         is_waiting.then(|| time.unwrap_or(self.newest_ms.max(self.last_released.0)))
     }
 
-    /// Returns how many records were held before the restart, and how many are now.
-    pub(crate) fn end_rereading(&mut self) -> (u64, u64) {
+    /// Returns how many records were held before the restart, how many are now, and how many of those have no valid time.
+    pub(crate) fn end_rereading(&mut self) -> (u64, u64, u64) {
         let expected = self.held();
         self.restored = None;
-        (expected, self.held.len())
+        (expected, self.held.len(), self.reread_untimed)
     }
 
     /// Returns the same as [`first`](Self::first), and that record.
