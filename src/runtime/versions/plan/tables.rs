@@ -104,16 +104,21 @@ fn check_topic(planner: &Planner<'_>, plan: &mut Plan, output: &str, cut: &mut T
         );
         plan.add(output, stale_rows(planner), reason);
     }
-    if new.unfenced_tables.contains(output) && new.corrects && !planner.new.has_been_live() {
+    if new.unfenced_tables.contains(output) && has_pending_correction(planner) {
         let reason = "its sink stores no offset, so a delayed write of the old version can undo a correction; check the \
                 corrected rows after the old version has stopped";
         plan.add(output, Verdict::InDoubt(0), reason.to_owned());
     }
 }
 
+/// A version that has been live has published its corrections at its first promotion.
+fn has_pending_correction(planner: &Planner<'_>) -> bool {
+    planner.new.program.corrects && !planner.new.has_been_live()
+}
+
 /// Returns the verdict for rows that stay although the new version may not have them.
 fn stale_rows(planner: &Planner<'_>) -> Verdict {
-    match planner.new.program.corrects && !planner.new.has_been_live() {
+    match has_pending_correction(planner) {
         true => Verdict::Incomplete,
         false => Verdict::InDoubt(0),
     }
@@ -122,7 +127,7 @@ fn stale_rows(planner: &Planner<'_>) -> Verdict {
 /// Finds the tables that a promotion does not reconcile, or that the cut of another output affects.
 pub(super) fn check_others(planner: &Planner<'_>, plan: &mut Plan) {
     let (old, new, Switch { to, clock, .. }) = (&planner.old.program, &planner.new.program, planner.switch);
-    let corrects = new.corrects && !planner.new.has_been_live();
+    let corrects = has_pending_correction(planner);
     let is_dropped = |table: &&String| !new.tables.contains(table) && !new.skipped_tables.contains(table);
     for table in old.tables.iter().filter(is_dropped).filter(|_| corrects) {
         let reason = format!("it is no table of {to}, so no correction reaches its rows or its sink");
