@@ -11,41 +11,32 @@ use std::{
 /// How long a join waits for a commit. It sends no heartbeats meanwhile.
 const MAX_JOIN_DELAY: Duration = Duration::from_secs(1);
 
-#[derive(Clone, Copy)]
-enum Holder {
-    None,
-    Commit,
-    Join,
-}
+/// A commit is in flight.
+const COMMIT: u8 = 1;
+/// A join is in flight, or goes next. Slow commits follow each other without a gap, so it would otherwise never get its turn.
+const JOIN: u8 = 2;
 
 #[derive(Debug, Default)]
 pub(crate) struct GenerationLock(AtomicU8);
 
 impl GenerationLock {
-    fn pass(&self, from: Holder, to: Holder) -> bool {
-        (self.0.compare_exchange(from as u8, to as u8, SeqCst, SeqCst)).is_ok()
-    }
-
-    /// Returns `false` while a join is in flight.
+    /// Returns `false` while a join has the turn.
     pub(crate) fn try_commit(&self) -> bool {
-        self.pass(Holder::None, Holder::Commit) || self.0.load(SeqCst) == Holder::Commit as u8
+        (self.0.compare_exchange(0, COMMIT, SeqCst, SeqCst)).map_or_else(|held| held & COMMIT != 0, |_| true)
     }
 
     pub(crate) fn end_commit(&self) {
-        self.pass(Holder::Commit, Holder::None);
+        self.0.fetch_and(!COMMIT, SeqCst);
     }
 
     /// Returns `false` while a commit is in flight, unless the join has `waited` too long for it.
     pub(crate) fn try_join(&self, waited: Duration) -> bool {
-        if waited >= MAX_JOIN_DELAY {
-            self.0.store(Holder::Join as u8, SeqCst);
-        }
-        self.pass(Holder::None, Holder::Join) || self.0.load(SeqCst) == Holder::Join as u8
+        self.0.fetch_or(JOIN, SeqCst) & COMMIT == 0 || waited >= MAX_JOIN_DELAY
     }
 
     /// Call it after the new generation has been published.
     pub(crate) fn end_join(&self) {
-        self.pass(Holder::Join, Holder::None);
+        self.0.fetch_and(!JOIN, SeqCst);
     }
 }
 
@@ -58,6 +49,7 @@ mod tests {
         let lock = GenerationLock::default();
         assert!(lock.try_commit() && !lock.try_join(Duration::ZERO));
         lock.end_commit();
+        assert!(!lock.try_commit(), "the join has waited");
         assert!(lock.try_join(Duration::ZERO) && !lock.try_commit());
         lock.end_join();
         assert!(lock.try_commit() && lock.try_join(MAX_JOIN_DELAY));
