@@ -13,7 +13,7 @@ use super::{
         Node, children, is_internal, operator_parts, owned_stores, parents, store_owner, store_users, timing,
         topic_readers, with_reachable, with_upstream,
     },
-    operator::{History, Output, Span, State, Time, Timing, Updates, Values},
+    operator::{History, Order, Output, Span, State, Time, Timing, Updates, Values},
 };
 use crate::ordered::IntoOrdered;
 
@@ -270,7 +270,14 @@ impl TopologyData {
 
     fn has_twin_delays(&self, upstream: &BTreeSet<usize>) -> bool {
         let clock = |n: &usize| {
-            let (timing, delay) = (timing(&self.nodes[*n])?, self.hold_of(*n).map(|hold| hold.total_ms()));
+            let (node, delay) = (&self.nodes[*n], self.hold_of(*n).map(|hold| hold.total_ms()));
+            // A join with a table has a clock only if it has a grace period.
+            let Some(timing) = timing(node) else {
+                let reads_table = node.operator.state == State::Rows
+                    && node.operator.order == Order::Input
+                    && (node.stores.iter()).any(|store| store_owner(&self.nodes, store) != Some(*n));
+                return reads_table.then_some((*n, &node.name, (0, Shape::Other), None));
+            };
             let length_ms = timing.span.ms()?.saturating_sub(timing.grace_ms);
             Some((*n, &timing.store, (length_ms, timing.shape), delay))
         };

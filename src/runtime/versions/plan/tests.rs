@@ -40,6 +40,21 @@ fn twins(input: &KStream<String, i64>) {
     finals::<1, 5>(&input.filter(|_, n| *n <= 0));
 }
 
+/// Joins some records after a grace period, and the others after one of `GRACE` minutes, or at once.
+fn twin_joins<const GRACE: u64>(input: &KStream<String, i64>) {
+    let rows = input.to_table_with(Materialized::named("rows").versioned(hours(1)));
+    for (is_large, grace) in [(true, 2), (false, GRACE)] {
+        let joined = Joined::named(format!("join-{is_large}"));
+        let joined = if grace > 0 {
+            joined.grace(minutes(grace))
+        } else {
+            joined
+        };
+        let selected = input.filter(move |_, n| (*n > 0) == is_large);
+        selected.join_with(&rows, |_, n, _| *n, joined).to("out");
+    }
+}
+
 fn version(define: Define) -> Version {
     let builder = StreamsBuilder::exact();
     define(&builder.stream("in"));
@@ -97,7 +112,7 @@ fn outcome(service: Service) -> (Vec<Verdict>, Option<i64>) {
 #[test]
 fn each_difference_has_a_cut_or_a_verdict() {
     let in_doubt = |minutes| vec![Verdict::InDoubt(minutes * MINUTE)];
-    let cases: [(Define, Define, _, _); 10] = [
+    let cases: [(Define, Define, _, _); 13] = [
         (copy, copy, vec![], None),
         (nothing, finals::<1, 0>, vec![], None),
         (finals::<1, 2>, finals::<1, 2>, vec![], None),
@@ -108,6 +123,9 @@ fn each_difference_has_a_cut_or_a_verdict() {
         (finals::<1, 0>, finals::<5, 0>, in_doubt(5), None),
         (copy, finals::<1, 0>, in_doubt(1), None),
         (twins, twins, in_doubt(7), None),
+        (twin_joins::<2>, twin_joins::<2>, vec![], None),
+        (twin_joins::<1>, twin_joins::<1>, in_doubt(3), None),
+        (twin_joins::<0>, twin_joins::<0>, in_doubt(2), None),
     ];
     for (n, (old, new, verdicts, cut)) in cases.into_iter().enumerate() {
         assert_eq!(outcome(service(old, new)), (verdicts, cut), "case {n}");
