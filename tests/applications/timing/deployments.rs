@@ -1,5 +1,8 @@
 //! The clock does not forget what it has passed, or how long it has waited.
+use millstream::{ErrorKind, cluster::TopicPartition};
+
 use super::*;
+use crate::support::{assert_error, delete_records};
 
 /// Keeps the last event of each card. After today's payments, a second start finds 100 refunds of last week.
 async fn reports_old_refunds(site: &Site, is_source_added: bool) {
@@ -102,4 +105,33 @@ async fn an_added_instance_does_not_wait_for_a_quiet_sorted_partition_again() {
 #[tokio::test]
 async fn a_restart_does_not_wait_for_it_again() {
     continues(&Site::new("restarted", 6), true).await;
+}
+
+#[tokio::test]
+async fn the_first_records_of_a_partition_are_not_lost_while_they_wait_to_be_sorted() {
+    for deleted in [2, 1] {
+        let site = Site::new("unsorted", 1);
+        let topology = exact(|b| site.list(&b.stream(site.source("payments").sort_within(hours(1)))));
+        site.write("payments", (1..=2).map(|n| (card(n), now(), now())));
+        let app = site.start(topology.clone()).await;
+        let waits = || (app.metrics_handle().report().tasks.iter()).any(|task| task.holdup.is_some());
+        assert!(within(seconds(60), waits).await);
+        app.close(CloseOptions::default()).await.unwrap();
+        assert_eq!(site.output(), Vec::<i64>::new());
+
+        delete_records(
+            &site.cluster,
+            &[(TopicPartition::new(site.topic("payments"), 0), deleted)],
+        );
+        let app = site.app("app").start_on(site.cluster.clone(), topology).await.unwrap();
+        assert!(
+            within(seconds(20), || app.error().is_some()).await,
+            "{deleted} are lost"
+        );
+        assert_error(
+            &app.error().unwrap(),
+            ErrorKind::OffsetsLost,
+            "were deleted before they were processed",
+        );
+    }
 }

@@ -103,7 +103,7 @@ impl TaskLogMetadata<'_> {
                 _ => SourceKind::Plain,
             },
             origin: match &input.committed {
-                Some((_, metadata)) if CommittedMetadata::decode(metadata).partition_time >= 0 => Origin::Processing,
+                Some((_, metadata)) if CommittedMetadata::has_read(metadata) => Origin::Processing,
                 _ => Origin::Chosen,
             },
             policy: self.subtopology.resets.get(index).copied().flatten(),

@@ -114,6 +114,12 @@ impl OffsetMetadata {
 }
 
 impl CommittedMetadata {
+    /// Returns whether a task has processed a record of the partition, or holds one that waits to be sorted.
+    pub fn has_read(text: &str) -> bool {
+        let metadata = OffsetMetadata::decode(text);
+        metadata.partition_time >= Some(0) || metadata.checkpoint.is_some_and(|checkpoint| checkpoint.held > 0)
+    }
+
     /// Removes the `outdated` entries and the changelog positions of the `discarded` stores from the metadata `text`.
     /// Returns `None` if there was nothing to remove. `discarded` holds pairs of a store name and its changelog topic.
     pub fn without(text: &str, discarded: &[(&str, &str)], outdated: &OutdatedEntries) -> Option<String> {
