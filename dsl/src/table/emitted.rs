@@ -20,8 +20,9 @@ use crate::{
     serde::{Serde, SerdeError, SharedSerde, write},
     topology::{
         Builder, StoreBuilder,
-        emitted::{Retraction, SUFFIX},
+        emitted::Retraction,
         keys::{Content, KeyFormat},
+        manifest::EMITTED,
         manifest::{Kind, Settings},
     },
 };
@@ -73,7 +74,7 @@ impl<K: 'static> EmittedPlan<K> {
                 retain_duplicates: false,
             },
         };
-        let mut store = StoreBuilder::persistent(SUFFIX.into(), kind, Settings::of(Kind::Table));
+        let mut store = StoreBuilder::persistent(EMITTED.into(), kind, Settings::of(Kind::Table));
         store.default_backend = true;
         store.with_keys(KeyFormat {
             codec: Arc::new(self.key.clone()),

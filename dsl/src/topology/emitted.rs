@@ -4,10 +4,9 @@ use std::sync::Arc;
 
 use super::{
     Hazard, StoreBuilder, TopologyWriter,
+    manifest::EMITTED,
     node::{depth_first_upstream, owned_stores},
 };
-
-pub(crate) const SUFFIX: &str = "-emitted";
 
 /// How an operator depends on the old value of an update.
 #[derive(Clone)]
@@ -46,11 +45,11 @@ impl TopologyWriter {
                 }
                 _ => continue,
             };
-            store.spec.name = format!("{name}{SUFFIX}").into();
+            store.spec.name = format!("{name}{EMITTED}").into();
             if self.has_emitted_store(&name) {
                 self.violation(
                     &node,
-                    format!("it needs the store name {name}{SUFFIX}, which is taken: rename one of them"),
+                    format!("it needs the store name {name}{EMITTED}, which is taken: rename one of them"),
                 );
                 continue;
             }
@@ -62,7 +61,7 @@ impl TopologyWriter {
 
     fn has_emitted_store(&self, name: &str) -> bool {
         self.all_stores()
-            .any(|store| store.spec.name.strip_suffix(SUFFIX) == Some(name))
+            .any(|store| store.spec.name.strip_suffix(EMITTED) == Some(name))
     }
 
     /// Whether a redundant tombstone of a node would have an effect. If not, the node forwards all, and needs no store.
@@ -92,7 +91,7 @@ impl TopologyWriter {
         }
         if count > 1 && self.config.require_explicit_names {
             let message = format!(
-                "its store {name}{SUFFIX} is numbered, but explicit names are required: pass \
+                "its store {name}{EMITTED} is numbered, but explicit names are required: pass \
                  `Materialized::new().operator(\"name\").not_stored()` to the `_with` form of this {operator}"
             );
             self.violation(&node, message);

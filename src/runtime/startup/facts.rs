@@ -38,6 +38,7 @@ pub(super) enum Unknown {
     WholeSince,
     Backlog,
     InternalTopics,
+    Cluster,
 }
 
 pub(super) type Known<T = ()> = std::result::Result<T, Unknown>;
@@ -159,6 +160,8 @@ pub(super) struct Facts {
     pub(super) backlog: Option<Vec<Error>>,
     /// The existing topics that are named like changelogs and repartition topics of this application.
     pub(super) internal_topics: Option<BTreeSet<String>>,
+    /// See `Lineage::cluster`.
+    pub(super) cluster: Option<u32>,
 }
 
 impl Facts {

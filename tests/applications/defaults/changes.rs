@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use millstream::{cluster::Cluster, prelude::*};
 
 use super::{Outcome, Site, TIMEOUT, card, exact, now};
+use crate::support::delete_topic;
 
 /// The arguments of `keep_names`.
 type Names = Vec<(String, String)>;
@@ -262,12 +263,7 @@ fn classic(site: &Site) -> KafkaStreamsBuilder {
 }
 
 fn delete_manifest(site: &Site, application_id: &str) {
-    let topics = [format!("{application_id}-millstream-manifest")];
-    site.cluster
-        .admin("test")
-        .unwrap()
-        .delete_topics(&topics, TIMEOUT)
-        .unwrap();
+    delete_topic(&site.cluster, &format!("{application_id}-millstream-manifest"));
 }
 
 /// Leaves what Kafka Streams does: a classic group, internal topics with rows, and no manifest.
@@ -317,6 +313,61 @@ async fn a_port_abandons_no_record_of_a_repartition_topic() {
     let same = port(StreamsBuilder::like_kafka_streams(), false, &vec![]);
     site.run_as(classic(&site), same).await.unwrap();
     assert_eq!(site.output(), [20, 21]);
+}
+
+/// Commits the end of `payments` as Kafka Streams does, which keeps the entries of the metadata if it can read them.
+fn commit_as_java_does(site: &Site) {
+    let mut groups = site.cluster.group_admin("java").unwrap();
+    let mut offsets = groups.committed("shop", TIMEOUT).unwrap();
+    offsets.retain(|offset| &*offset.partition.topic == "payments");
+    for offset in &mut offsets {
+        offset.offset = site.read("payments").len() as i64;
+        if offset.metadata.starts_with('T') {
+            // Version 2 of its format, with a partition time of 5.
+            offset.metadata = "AgAAAAAAAAAF".into();
+        }
+    }
+    groups.commit("shop", &offsets, TIMEOUT).unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_second_move_from_java_retracts_no_result_of_the_first() {
+    for (is_ordered, keeps_manifest) in [(true, false), (true, true), (false, false), (false, true)] {
+        let site = Site::new(1);
+        let topology = || {
+            exact(|builder| {
+                let table = builder.table_with::<String, i64>("payments", "last");
+                let large = table
+                    .filter(|_, cents| *cents > 9)
+                    .to_stream()
+                    .map_values(|n| n.unwrap_or(-1));
+                match is_ordered {
+                    true => large.select_key(|_, _| card(0)).to("out"),
+                    false => large.to("out"),
+                }
+            })
+        };
+        site.write("payments", [(card(1), 10, now())]);
+        site.run_as(classic(&site), topology()).await.unwrap();
+        // Java emits this row, and the next record must retract it.
+        site.write("payments", [(card(2), 20, now())]);
+        site.write("shop-last-changelog", [(card(2), 20, now())]);
+        commit_as_java_does(&site);
+        if !keeps_manifest {
+            delete_manifest(&site, "shop");
+        }
+        site.write("payments", [(card(2), 1, now())]);
+
+        let error = site.run_as(classic(&site), topology()).await.unwrap_err();
+        assert_says(&error, "delete the topic shop-last-filter-emitted-changelog");
+        delete_topic(&site.cluster, "shop-last-filter-emitted-changelog");
+        if keeps_manifest {
+            assert_says(&error, "and shop-millstream-manifest");
+            delete_manifest(&site, "shop");
+        }
+        site.run_as(classic(&site), topology()).await.unwrap();
+        assert_eq!(site.output(), [10, -1], "{is_ordered}, {keeps_manifest}");
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -178,6 +178,15 @@ impl Lineage {
         lineage.logs.extend(metadata.changelogs);
         Some(lineage)
     }
+
+    /// Returns whether Kafka Streams has committed the offset, in the cluster with this hash. A tool commits no
+    /// partition time, and a mirror copies the lineage of another cluster.
+    pub fn is_foreign(committed: &OffsetToCommit, cluster: u32) -> bool {
+        let metadata = OffsetMetadata::decode(&committed.metadata);
+        metadata.partition_time >= Some(0)
+            && metadata.lineages().all(|(lineage, _)| lineage.cluster == cluster)
+            && Self::of_offset(&committed.partition.topic, committed.offset, &committed.metadata).is_none()
+    }
 }
 
 #[cfg(test)]

@@ -42,6 +42,11 @@ pub(in crate::runtime) fn guards_offsets(topology: &Topology) -> bool {
     has_state(topology) || topology.event_time().is_exact()
 }
 
+/// Returns the value of [`Lineage::cluster`].
+pub(in crate::runtime) fn cluster_hash(admin: &mut dyn Admin) -> std::result::Result<u32, ClusterError> {
+    Ok(Lineage::hash(&admin.cluster_id(REQUEST_TIMEOUT)?.unwrap_or_default()))
+}
+
 pub(crate) struct TopicIds(BTreeMap<String, Option<LogId>>);
 
 impl TopicIds {
@@ -136,12 +141,7 @@ impl<'a> TaskLogMetadata<'a> {
         let admin = parts.admin.as_mut();
         let cluster = match parts.cluster_hash {
             Some(known) => known,
-            None => Lineage::hash(
-                &admin
-                    .cluster_id(REQUEST_TIMEOUT)
-                    .map_err(retry_if_transient)?
-                    .unwrap_or_default(),
-            ),
+            None => cluster_hash(admin).map_err(retry_if_transient)?,
         };
         parts.cluster_hash = Some(cluster);
         let missing = inputs.iter().filter(|i| i.committed.is_none());

@@ -29,6 +29,7 @@ use crate::{
     runtime::{
         REQUEST_TIMEOUT, hash,
         io::{manifests::StoredManifest, retry::AttemptResult},
+        restore::identity::cluster_hash,
         shared::topology::describe,
         topics,
     },
@@ -160,6 +161,7 @@ impl<'a> Inspector<'a> {
                 facts.backlog = Some(backlog::check(session, &topology, stored).await?);
             }
             Unknown::InternalTopics => facts.internal_topics = Some(internal_topics::list(session, &topology)?),
+            Unknown::Cluster => facts.cluster = Some(cluster_hash(session.admin)?),
             Unknown::Histories => facts.histories = Some(self.warm_start.inspect(session).await?),
         }
         Ok(())

@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 use super::{Action, Plan, changed, review::Review};
 use crate::{
     cluster::OffsetToCommit,
-    dsl::internal::changes,
+    dsl::internal::{changes, manifest::EMITTED},
     runtime::startup::{facts::Known, session::Offsets},
     task::CommittedMetadata,
 };
@@ -17,8 +17,10 @@ use crate::{
 /// Plans the corrections, and returns the corrected offsets.
 pub(super) fn correct_offsets(review: &Review<'_>, plan: &mut Plan) -> Known<Offsets> {
     let (Review { cx, old, new, .. }, topology) = (review, review.cx.topology);
-    let added = new.stores.iter().filter(|(name, _)| !old.stores.contains_key(*name));
-    if added.clone().next().is_none() || !review.has_manifest() {
+    // Without a manifest, a missing changelog is a loss, unless Kafka Streams could not have had the store.
+    let is_added = |name: &String| !old.stores.contains_key(name) && (review.has_manifest() || name.ends_with(EMITTED));
+    let added = new.stores.iter().filter(|(name, _)| is_added(name));
+    if added.clone().next().is_none() {
         return Ok(Offsets::new());
     }
     let (is_alone, offsets) = (!cx.facts.has_members()?, cx.facts.offsets()?);

@@ -93,7 +93,8 @@ impl<'a> Review<'a> {
         if !self.has_manifest() && (!self.has_other_topics() || self.old == Manifest::default()) {
             plan.changes.clear();
         }
-        takeover::check(self, plan)
+        takeover::check(self, plan)?;
+        takeover::check_emitted(self, plan)
     }
 
     fn judge_change(&self, change: &Change, plan: &mut Plan) -> Known {

@@ -5,8 +5,10 @@
 
 use super::{Plan, changed, format_list, review::Review, risks};
 use crate::{
-    dsl::internal::manifest::{Changelog, Manifest, Risk, Shift},
-    runtime::startup::facts::{Known, Unknown},
+    cluster::TopicPartition,
+    dsl::internal::manifest::{self, Changelog, EMITTED, Manifest, Risk, Shift},
+    runtime::startup::facts::{Counted, Known, Unknown},
+    task::Lineage,
 };
 
 const OVERRIDE_ADVICE: &str = "compare both topologies with `millstream topology diff`, and apply the remedy; or accept the \
@@ -60,6 +62,37 @@ pub(super) fn check(review: &Review<'_>, plan: &mut Plan) -> Known {
     }
     if !plan.rejections.is_empty() {
         plan.keep_names = Shift::between(&old, review.new).call();
+    }
+    Ok(())
+}
+
+/// Rejects the stores that only an exact topology has, if Kafka Streams has updated their tables since they were written.
+pub(super) fn check_emitted(review: &Review<'_>, plan: &mut Plan) -> Known {
+    let (facts, id) = (review.cx.facts, &review.cx.config.application_id);
+    let stores = (review.new.stores.iter()).filter(|(name, _)| name.ends_with(EMITTED) && !review.accepts_all());
+    let stores = Vec::from_iter(stores.filter_map(|(name, store)| Some((name, store, store.changelog_topic()?))));
+    if stores.is_empty() {
+        return Ok(());
+    }
+    let offsets = facts.offsets()?;
+    facts.require_bounds(stores.iter().map(|(.., topic)| *topic))?;
+    for (name, store, topic) in stores {
+        // A task commits its own offsets with its first rows, so a first start leaves no rows beside those of Java.
+        let mut is_outdated = false;
+        for (written, _) in facts.bounds(topic)?.filter(|(_, range)| !range.is_empty()) {
+            let cluster = facts.cluster.ok_or(Unknown::Cluster)?;
+            let committed = |input: &String| offsets.get(&TopicPartition::new(&**input, written.partition));
+            is_outdated |= (store.inputs.iter().filter_map(committed)).any(|own| Lineage::is_foreign(own, cluster));
+        }
+        if is_outdated && facts.count(Counted::Rows(topic.clone()))? > 0 {
+            let manifest = review.has_manifest().then(|| format!(" and {}", manifest::topic(id)));
+            let message = format!(
+                "Kafka Streams has processed input since the store {name} was written, so wrong results would be retracted. \
+                 Remedy: delete the topic {topic}{}",
+                manifest.unwrap_or_default()
+            );
+            plan.rejections.push(changed(message).store(&**name));
+        }
     }
     Ok(())
 }

@@ -23,6 +23,9 @@ pub const VERSION: u64 = 1;
 /// The suffix of the store in which an async operator holds its input.
 pub const HELD_RECORDS: &str = "-held-records";
 
+/// The suffix of the store in which an operator of an exact topology remembers its results; see `emitted.rs`.
+pub const EMITTED: &str = "-emitted";
+
 const TOPIC_SUFFIX: &str = "-millstream-manifest";
 
 /// Returns the topic that holds the manifests of an application.
