@@ -98,19 +98,26 @@ impl Model<'_> {
     }
 
     fn heaviest(&self, n: usize, (length, weights): Settings, key: Key, time: i64) -> Vec<(i64, f64)> {
-        let (algebra, mut scores) = (self.plan.nodes[n].algebra, BTreeMap::<i64, f64>::new());
+        // Each item has its score at the time of its newest record, because an old one is too small for a float.
+        let (algebra, mut scores) = (self.plan.nodes[n].algebra, BTreeMap::<i64, (f64, i64)>::new());
+        let halvings = |from: i64, to: i64| match weights {
+            Weights::HalfLife(ms) => (to - from) as f64 / ms as f64,
+            _ => 0.0,
+        };
+        let at = |(score, since): (f64, i64), time: i64| score * 0.5_f64.powf(halvings(since, time));
         for record in self.states[n].logs[0].iter().filter(|record| record.key == key) {
-            let (item, weight) = algebra.weighted(record.value());
-            *scores.entry(item).or_default() += match weights {
-                Weights::HalfLife(ms) => {
-                    algebra.weighted_for_decay(record.value()).1 * 0.5_f64.powf((time - record.time) as f64 / ms as f64)
-                }
-                _ => weight as f64,
+            let (item, weight) = match (weights, algebra.weighted(record.value())) {
+                (Weights::HalfLife(_), _) => algebra.weighted_for_decay(record.value()),
+                (_, (item, weight)) => (item, weight as f64),
             };
+            let score = scores.entry(item).or_insert((0.0, record.time));
+            let newest = record.time.max(score.1);
+            *score = (at(*score, newest) + at((weight, record.time), newest), newest);
         }
+        let logarithm = |(score, since): (f64, i64)| score.log2() - halvings(since, time);
         let mut list = Vec::from_iter(scores);
-        list.sort_by(|a, b| b.1.total_cmp(&a.1));
+        list.sort_by(|a, b| logarithm(b.1).total_cmp(&logarithm(a.1)));
         list.truncate(length);
-        list
+        list.into_iter().map(|(item, score)| (item, at(score, time))).collect()
     }
 }
