@@ -108,7 +108,8 @@ impl Sorting {
             }
             return;
         }
-        source.reach(timestamp);
+        let is_cleared = source.pace.is_some_and(|pace| pace.clears_first());
+        source.reach(if is_cleared { source.highest_ms } else { timestamp });
         let has_lost_tie = source.bound_ms > 0 && timestamp == self.released.0 && source.rank < self.released.1;
         self.late_records +=
             u64::from(source.is_sorted && timestamp >= 0 && (timestamp < source.complete_ms || has_lost_tie));

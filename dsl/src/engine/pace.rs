@@ -13,6 +13,8 @@ const MAX_SKEW_MS: i64 = 60_000;
 const ALL_AHEAD: u8 = NEIGHBOURS + 1;
 /// The run before the first record of a partition that waits for its second anyway.
 const EMPTY: u8 = NEIGHBOURS + 2;
+/// The run after that first record, if it was ahead. The second decides whether it is like its neighbours.
+const FIRST_AHEAD: u8 = NEIGHBOURS + 3;
 
 /// The number of records in a row that are ahead. It depends only on the log, so a backlog gives the same answers.
 #[derive(Clone, Copy, Debug)]
@@ -32,7 +34,7 @@ impl Pace {
     /// Continues from [`run_below`](Self::run_below).
     pub fn resumed(run: i64) -> Self {
         Self {
-            run: run.clamp(0, EMPTY.into()) as u8,
+            run: run.clamp(0, FIRST_AHEAD.into()) as u8,
             last: None,
         }
     }
@@ -41,6 +43,7 @@ impl Pace {
     #[inline]
     pub fn run_below(&self, offset: i64) -> u8 {
         match self.last.filter(|(last, _)| *last != offset) {
+            Some((_, true)) if self.run == EMPTY => FIRST_AHEAD,
             Some((_, true)) if self.run > NEIGHBOURS => ALL_AHEAD,
             Some((_, true)) => NEIGHBOURS.min(self.run + 1),
             Some((_, false)) => 0,
@@ -53,7 +56,13 @@ impl Pace {
     pub fn observe(&mut self, offset: i64, event_time: i64, kafka_timestamp: i64) -> bool {
         let is_ahead = is_ahead(event_time, kafka_timestamp);
         (self.run, self.last) = (self.run_below(offset), Some((offset, is_ahead)));
-        self.suspects(event_time, kafka_timestamp)
+        self.run != FIRST_AHEAD && self.suspects(event_time, kafka_timestamp)
+    }
+
+    /// Returns whether the last record shows that the first was not fast after all. Its time then counts from here on.
+    #[inline]
+    pub fn clears_first(&self) -> bool {
+        self.run == FIRST_AHEAD && self.last.is_some_and(|(_, is_ahead)| is_ahead)
     }
 
     /// Returns whether a record is likely to be fast, for one that is read out of turn.
@@ -105,6 +114,18 @@ mod tests {
     fn a_partition_that_stays_ahead_has_no_fast_records() {
         assert!(fast(Pace::new(false), [3_000; 300]).is_empty());
         assert_eq!(fast(Pace::new(true), [3_000; 300]), [0]);
+    }
+
+    #[test]
+    fn the_second_record_decides_about_the_first_also_after_a_restart() {
+        for (second_ms, is_cleared) in [(0, false), (3_000, true)] {
+            let mut first = Pace::new(true);
+            assert!(first.observe(0, NOW_MS + 3_000, NOW_MS) && !first.clears_first());
+            let mut restarted = Pace::resumed(first.run_below(1).into());
+            assert!(restarted.suspects(NOW_MS + 3_000, NOW_MS), "the first is read again");
+            assert!(!restarted.observe(1, NOW_MS + second_ms, NOW_MS));
+            assert_eq!(restarted.clears_first(), is_cleared);
+        }
     }
 
     #[test]

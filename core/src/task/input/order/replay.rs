@@ -36,6 +36,8 @@ pub struct SourceStamps {
     offset: i64,
     bound_ms: i64,
     pace: Option<Pace>,
+    /// The time of the last fast record.
+    fast_ms: i64,
 }
 
 impl SourceStamps {
@@ -54,6 +56,7 @@ impl SourceStamps {
             offset: -1,
             bound_ms: 0,
             pace: None,
+            fast_ms: -1,
         }
     }
 
@@ -74,7 +77,11 @@ impl SourceStamps {
             if let Some(reached_ms) = self.pace.and_then(|pace| pace.reached_ms(record.timestamp)) {
                 self.watermark.pass(reached_ms);
             }
+            self.fast_ms = timestamp;
             return self.in_time_order(timestamp);
+        }
+        if self.pace.is_some_and(|pace| pace.clears_first()) {
+            self.watermark.pass(self.fast_ms);
         }
         let newest_ms = self.watermark.pass(timestamp);
         let time = if (0..newest_ms).contains(&timestamp) {

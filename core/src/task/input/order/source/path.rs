@@ -124,6 +124,10 @@ impl OrderedSource {
             true => pace.suspects(timestamp, head.timestamp),
             false => pace.observe(head.offset, timestamp, head.timestamp),
         };
+        if pace.clears_first() {
+            self.watermark.observe_held(self.sorter.highest_ms());
+            self.sorter.observe(self.sorter.highest_ms(), false);
+        }
         if self.is_head_fast && timestamp > self.watermark.passed_ms() {
             self.sorter.begin(self.watermark.time(), head.offset);
         }
@@ -369,7 +373,7 @@ impl OrderedSource {
             if let Some(held) = held.filter(|held| held.time() <= sorted_ms || must_drain) {
                 return Ok(Next::Record(held));
             }
-            let position = buffer.position.unwrap_or(0);
+            let (position, newest_ms) = (buffer.position.unwrap_or(0), self.sorter.newest_ms());
             let times = if seal.takes_records() {
                 self.head_times(buffer, graph)?
             } else {
@@ -387,7 +391,11 @@ impl OrderedSource {
                 self.refuse_head(buffer, graph)?;
                 continue;
             }
-            let time = time.unwrap_or(self.sorter.newest_ms());
+            // The head has shown that the first record was not fast.
+            if self.sorter.newest_ms() > newest_ms {
+                continue;
+            }
+            let time = time.unwrap_or(newest_ms);
             let released_ms = sorted_ms.max(self.sorter.released_ms()).max(self.watermark.passed_ms());
             let is_snapshot = timestamp == 0 && self.watermark.rules().snapshot_ms.is_some();
             if time <= released_ms || is_snapshot || self.feed.has_history_head() {
