@@ -102,15 +102,17 @@ impl Activity {
         was_active: bool,
         now: Duration,
     ) -> Option<Duration> {
-        (self.wait, self.checked_at) = (wait, now);
-        let is_first = self.advanced_at.is_none();
-        let quiet = now.saturating_sub(*self.advanced_at.get_or_insert(now));
+        self.wait = wait;
+        let (is_first, advanced_at) = (self.advanced_at.is_none(), *self.advanced_at.get_or_insert(now));
+        let quiet = now.saturating_sub(advanced_at);
+        // The thread may have been busy, so a record can have arrived at any time since the last check.
+        let stalled = std::mem::replace(&mut self.checked_at, now).saturating_sub(advanced_at);
         if !was_active {
             self.pause = self.least_lag_ms.map_or(quiet, |_| quiet.max(self.pause));
         }
         let has_advanced = std::mem::replace(&mut self.newest_ms, newest_ms) < newest_ms;
         let is_timely = std::mem::take(&mut self.has_progress)
-            | (std::mem::take(&mut self.has_timely_record) && quiet < wait.saturating_mul(WAITS_WITHOUT_ADVANCE));
+            | (std::mem::take(&mut self.has_timely_record) && stalled < wait.saturating_mul(WAITS_WITHOUT_ADVANCE));
         if is_timely || (has_advanced && (!is_first || newest_ms > self.resumed.1)) {
             self.resumed.0 = Duration::ZERO;
         }
