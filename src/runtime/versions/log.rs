@@ -291,15 +291,17 @@ impl<'a> Log<'a> {
         }
     }
 
-    /// Passes the records of a topic from the offsets `read_to` on to `visit`, and advances those offsets.
+    /// Passes the records of a topic from the offsets `read_to` on to `visit`, and advances those offsets. Returns
+    /// whether retention has deleted some of those records.
     pub(super) async fn read_on(
         &mut self,
         topic: &String,
         read_to: &mut Vec<i64>,
         visit: impl FnMut(i32, RawRecord<'_>),
-    ) -> AttemptResult {
-        let mut ranges = self.bounds(std::slice::from_ref(topic))?;
+    ) -> AttemptResult<bool> {
+        let (mut ranges, mut has_gap) = (self.bounds(std::slice::from_ref(topic))?, false);
         for ((_, range), next) in ranges.iter_mut().zip(&*read_to) {
+            has_gap |= range.start > *next;
             range.start = range.start.max(*next);
         }
         let ends = Vec::from_iter(ranges.iter().map(|(_, range)| range.end));
@@ -307,7 +309,7 @@ impl<'a> Log<'a> {
         if ends.len() >= read_to.len() {
             *read_to = ends;
         }
-        Ok(())
+        Ok(has_gap)
     }
 
     /// Passes the committed records of these ranges to `visit`, each with its partition.

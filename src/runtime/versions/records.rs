@@ -123,6 +123,8 @@ pub(super) struct LastRecords<const N: usize> {
     /// Whether a key has a separate row in each partition of an output.
     pub(super) is_by_partition: bool,
     is_read: bool,
+    /// Whether the records have been forgotten since the last call that has succeeded.
+    has_restarted: bool,
     /// How many records have been read, and how many of those by calls that have succeeded.
     counts: (usize, usize),
 }
@@ -135,6 +137,7 @@ impl<const N: usize> LastRecords<N> {
             by_id: Scratch::new(space),
             is_by_partition: false,
             is_read: false,
+            has_restarted: false,
             counts: (0, 0),
         }
     }
@@ -150,6 +153,23 @@ impl<const N: usize> LastRecords<N> {
     /// Reads what has been written since the last call. Unless that is the first, `changed` gets the ID of each record.
     /// Returns whether there were so many that a pass over all keys is cheaper than looking them up.
     pub(super) async fn read_on(&mut self, log: &mut Log<'_>, mut changed: impl FnMut(u128)) -> AttemptResult<bool> {
+        // A deleted record may have replaced one that was read, which is then not the last of its key.
+        while self.read_new(log, &mut changed).await? {
+            (self.by_id, self.counts) = (Scratch::new(&self.by_id.space), (0, 0));
+            (self.read_to, self.has_restarted) = ([const { Vec::new() }; N], true);
+        }
+        let (all, before) = self.counts;
+        let are_many = self.has_restarted || (all - before) * LOOKUP_RECORDS * self.by_id.lookup_cost() > all;
+        if are_many {
+            self.by_id.compact(log.timer).await;
+        }
+        (self.is_read, self.has_restarted, self.counts) = (true, false, (all, all));
+        self.by_id.space.check()?;
+        Ok(are_many)
+    }
+
+    /// Returns whether records were deleted before they could be read.
+    async fn read_new(&mut self, log: &mut Log<'_>, changed: &mut impl FnMut(u128)) -> AttemptResult<bool> {
         for (side, (topic, read_to)) in (0..).zip(self.topics.iter().zip(&mut self.read_to)) {
             let visit = |partition: i32, record: RawRecord<'_>| {
                 let Some(mut id) = record.key.map(identify) else { return };
@@ -165,16 +185,11 @@ impl<const N: usize> LastRecords<N> {
                     changed(id);
                 }
             };
-            log.read_on(topic, read_to, visit).await?;
+            if log.read_on(topic, read_to, visit).await? {
+                return Ok(true);
+            }
         }
-        let (all, before) = self.counts;
-        let are_many = (all - before) * LOOKUP_RECORDS * self.by_id.lookup_cost() > all;
-        if are_many {
-            self.by_id.compact(log.timer).await;
-        }
-        (self.is_read, self.counts) = (true, (all, all));
-        self.by_id.space.check()?;
-        Ok(are_many)
+        Ok(false)
     }
 }
 
