@@ -310,6 +310,7 @@ impl StreamThreadFactory {
             manifest_mark: b.manifest_mark,
             throttling: b.cluster.throttling(),
             key_routes: KeyRoutes::new(&b.topology, &b.config.application_id),
+            suspected_losses: Default::default(),
         };
         Ok(StreamThread::new(cx, consumer, output, group, link, now))
     }

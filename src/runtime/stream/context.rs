@@ -1,14 +1,18 @@
 //! The resources that the parts of a stream thread share.
 
-use std::{collections::BTreeMap, rc::Rc, sync::Arc, time::Duration};
+use std::{cell::RefCell, collections::BTreeMap, rc::Rc, sync::Arc, time::Duration};
 
 use crate::{
-    cluster::internal::{Throttling, Waker},
+    cluster::{
+        TopicPartition,
+        internal::{Throttling, Waker},
+    },
     config::StreamsConfig,
     dsl::{
         internal::{CompleteUntil, calls::CallRuntime},
         topology::Topology,
     },
+    error::Error,
     hosting::views::Views,
     metrics::counters::Metrics,
     runtime::{
@@ -52,6 +56,9 @@ pub(crate) struct ThreadContext {
     pub(crate) sources: Arc<SourceCounts>,
     pub(crate) role: Option<Arc<SharedRole>>,
     pub(crate) key_routes: super::KeyRoutes,
+    /// The positions that retention has passed, each with its error. After a long pause of this process, another owner has
+    /// processed those records. So the error applies only if the task still has that position when it is opened again.
+    pub(crate) suspected_losses: RefCell<BTreeMap<TopicPartition, (i64, Error)>>,
 }
 
 /// The shared handles of a stream thread. Each component of the thread, such as its `Committer`, keeps a copy.

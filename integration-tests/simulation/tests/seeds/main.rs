@@ -405,6 +405,31 @@ fn a_start_that_is_cut_off_continues_when_the_faults_end() {
 }
 
 #[test]
+fn the_first_record_of_a_partition_that_is_always_ahead_counts_for_the_bound() {
+    run_without_failure(4_269_197_499_743..4_269_197_499_744);
+}
+
+#[test]
+fn a_busy_thread_takes_no_sorted_partition_for_idle() {
+    run_without_failure(4_269_197_495_224..4_269_197_495_225);
+}
+
+#[test]
+fn scores_keep_their_order_when_they_have_decayed_to_zero() {
+    run_without_failure(4_269_197_495_475..4_269_197_495_476);
+}
+
+#[test]
+fn a_promotion_repeats_no_row_whose_last_record_expires_meanwhile() {
+    run_without_failure(12_094_627_906_727..12_094_627_906_728);
+}
+
+#[test]
+fn a_zombie_reports_no_loss_of_input_that_its_successor_has_processed() {
+    run_without_failure(12_094_627_906_334..12_094_627_906_335);
+}
+
+#[test]
 fn replays_equal_the_ordered_live_run() {
     combinations_pass(Mode::Replay, 0..24);
 }

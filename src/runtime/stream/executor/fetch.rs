@@ -139,7 +139,17 @@ fn handle_offset_out_of_range(
             return Ok(());
         }
         cx.completeness.check_skip(partition, || Ok(first))?;
-        task.out_of_range(input, bounds, has_state(&cx.topology))?;
+        let mut suspected = cx.suspected_losses.borrow_mut();
+        if let Some((_, loss)) = suspected.remove(partition).filter(|(at, _)| *at == position) {
+            return Err(loss);
+        }
+        match task.out_of_range(input, bounds, has_state(&cx.topology)) {
+            Err(loss) if first.is_some() => {
+                suspected.insert(partition.clone(), (position, loss));
+                task.request_reopening();
+            }
+            resumed => resumed?,
+        }
         if let Some(source) = task.source_of(input).filter(|_| !task.logs().wants_reopening) {
             mark_gap(&cx.topology, task.graph(), source);
         }

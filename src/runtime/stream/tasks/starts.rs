@@ -102,7 +102,7 @@ impl TaskManager {
         for id in reopen {
             tracing::info!(
                 task = task_name(id),
-                "reopening the task because a source topic may have been recreated, or its version was promoted"
+                "reopening the task because a source topic may have been recreated or has lost records, or its version was promoted"
             );
             self.restart_task(id);
             self.resume_at = now.elapsed + BACKOFF;
