@@ -3,8 +3,8 @@
 mod topologies {}
 #[doc = include_str!("../docs/concepts.md")]
 mod concepts {}
-#[doc = include_str!("../docs/exact.md")]
-mod exact {}
+#[doc = include_str!("../docs/exact-rules.md")]
+mod exact_rules {}
 #[doc = include_str!("../docs/guarantees.md")]
 mod guarantees {}
 #[doc = include_str!("../docs/joins.md")]
