@@ -1,5 +1,5 @@
 //! Detects known faults of Kafka in a broker's log, so that they are not attributed to the application.
-//! `docs/guarantees.md` describes them.
+//! `docs/guarantee-details.md` describes them.
 
 use std::fs::File;
 use std::io::{BufRead, BufReader, Seek, SeekFrom};

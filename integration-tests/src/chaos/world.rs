@@ -233,7 +233,7 @@ impl ChaosEnv {
     /// Without the wait, the broker could restart first, and remain the leader with writes that were never replicated.
     /// In Kafka 4.3.1, a transaction coordinator then acts on such a write and commits the offsets of a transaction.
     /// The controller later moves the leadership. The new coordinator never saw the commit, and aborts the records of
-    /// that transaction. Clients cannot detect this (docs/guarantees.md).
+    /// that transaction. Clients cannot detect this (docs/guarantee-details.md).
     pub(super) fn kill_and_await_fencing(&mut self, broker: usize) -> ChaosResult {
         self.server.kill_broker(broker)?;
         let node = i32::try_from(broker + 1)?;
