@@ -1,6 +1,10 @@
-# Kafka and two instances of an application that share its work, on one machine:
+# Kafka and two instances of the service of docs/service.md, on one machine:
 #   export MILLSTREAM_HTTP_TOKEN="$(openssl rand -hex 32)"
 #   docker compose --file deploy/compose.yaml up --build
+# To send a purchase:
+#   echo '1:{"product":"tea","cents":300}' | docker compose --file deploy/compose.yaml exec --no-TTY kafka \
+#     /opt/kafka/bin/kafka-console-producer.sh --bootstrap-server kafka:9092 --topic purchases \
+#     --property parse.key=true --property key.separator=:
 services:
   kafka:
     image: apache/kafka:4.4.0
@@ -21,12 +25,20 @@ services:
       timeout: 10s
       retries: 20
 
-  # Generates the input and serves the web UI: http://localhost:8080, with any user name and the token as the password
-  first: &instance
-    build:
+  topics:
+    build: &build
       context: ..
       dockerfile: deploy/Dockerfile
-    command: ["--generate"]
+    command: ["create-topics"]
+    environment:
+      MILLSTREAM_BOOTSTRAP_SERVERS: kafka:9092
+    depends_on:
+      kafka:
+        condition: service_healthy
+
+  # Serves the web UI: http://localhost:8080, with any user name and the token as the password
+  first: &instance
+    build: *build
     environment: &settings
       MILLSTREAM_BOOTSTRAP_SERVERS: kafka:9092
       MILLSTREAM_APPLICATION_SERVER: first:8080
@@ -35,13 +47,14 @@ services:
     ports: ["127.0.0.1:8080:8080"]
     read_only: true
     volumes: ["first:/state"]
+    # To hand over its tasks and finish the last commit.
+    stop_grace_period: 60s
     depends_on:
-      kafka:
-        condition: service_healthy
+      topics:
+        condition: service_completed_successfully
 
   second:
     <<: *instance
-    command: []
     environment:
       <<: *settings
       MILLSTREAM_APPLICATION_SERVER: second:8080

@@ -1,47 +1,49 @@
-# Three instances, each with its state on its own volume.
-#   kubectl create secret generic card-decisions --from-literal=http-token="$(openssl rand -hex 32)"
+# Three instances of the service of docs/service.md, each with its state on its own volume.
+#   kubectl run sales-topics --rm --attach --restart=Never --image=sales:latest --image-pull-policy=IfNotPresent \
+#     --env=MILLSTREAM_BOOTSTRAP_SERVERS=kafka:9092 -- create-topics
+#   kubectl create secret generic sales --from-literal=http-token="$(openssl rand -hex 32)"
 #   kubectl apply --filename deploy/kubernetes.yaml
 # Applying a new image rolls it out pod by pod. If it changes sources, stores or repartition topics, stop all pods first
 # (see docs/deploying-changes.md):
-#   kubectl scale statefulset card-decisions --replicas=0
-#   kubectl wait --for=delete pod --selector=app=card-decisions --timeout=2m
+#   kubectl scale statefulset sales --replicas=0
+#   kubectl wait --for=delete pod --selector=app=sales --timeout=2m
 # The last document needs the Prometheus operator. deploy/alerts.yaml has alerts, deploy/dashboard.json a Grafana dashboard.
 apiVersion: v1
 kind: Service
 metadata:
   # For clients: only pods that pass the readiness probe.
-  name: card-decisions-queries
+  name: sales-queries
 spec:
-  selector: { app: card-decisions }
+  selector: { app: sales }
   ports:
     - { name: http, port: 8080 }
 ---
 apiVersion: v1
 kind: Service
 metadata:
-  name: card-decisions
-  labels: { app: card-decisions }
+  name: sales
+  labels: { app: sales }
 spec:
   # Instances query each other by pod name, even during start-up.
   clusterIP: None
   publishNotReadyAddresses: true
-  selector: { app: card-decisions }
+  selector: { app: sales }
   ports:
     - { name: http, port: 8080 }
 ---
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
-  name: card-decisions
+  name: sales
 spec:
-  serviceName: card-decisions
+  serviceName: sales
   replicas: 3
   podManagementPolicy: Parallel
   selector:
-    matchLabels: { app: card-decisions }
+    matchLabels: { app: sales }
   template:
     metadata:
-      labels: { app: card-decisions }
+      labels: { app: sales }
     spec:
       # To hand over its tasks and finish the last commit.
       terminationGracePeriodSeconds: 60
@@ -52,7 +54,7 @@ spec:
         seccompProfile: { type: RuntimeDefault }
       containers:
         - name: application
-          image: card-decisions:latest
+          image: sales:latest
           # Uses a locally built image. Give each release its own tag.
           imagePullPolicy: IfNotPresent
           env:
@@ -60,11 +62,11 @@ spec:
               valueFrom: { fieldRef: { fieldPath: metadata.name } }
             - { name: RUST_LOG, value: info }
             - { name: MILLSTREAM_BOOTSTRAP_SERVERS, value: "kafka:9092" }
-            - { name: MILLSTREAM_APPLICATION_SERVER, value: "$(POD).card-decisions:8080" }
+            - { name: MILLSTREAM_APPLICATION_SERVER, value: "$(POD).sales:8080" }
             - { name: MILLSTREAM_INSTANCE_NAME, value: "$(POD)" }
             - { name: MILLSTREAM_STANDBY_REPLICAS, value: "1" }
             - name: MILLSTREAM_HTTP_TOKEN
-              valueFrom: { secretKeyRef: { name: card-decisions, key: http-token } }
+              valueFrom: { secretKeyRef: { name: sales, key: http-token } }
           ports:
             - { name: http, containerPort: 8080 }
           # Waits only for the HTTP port. Restoration has no time limit.
@@ -107,22 +109,22 @@ spec:
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
-  name: card-decisions
+  name: sales
 spec:
   maxUnavailable: 1
   selector:
-    matchLabels: { app: card-decisions }
+    matchLabels: { app: sales }
 ---
 apiVersion: monitoring.coreos.com/v1
 kind: PodMonitor
 metadata:
-  name: card-decisions
+  name: sales
 spec:
   selector:
-    matchLabels: { app: card-decisions }
+    matchLabels: { app: sales }
   podMetricsEndpoints:
     - port: http
       path: /metrics
       interval: 15s
       authorization:
-        credentials: { name: card-decisions, key: http-token }
+        credentials: { name: sales, key: http-token }

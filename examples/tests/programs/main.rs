@@ -9,6 +9,7 @@ mod fraud_topology;
 mod payment_alerts;
 mod recommendations;
 mod recommendations_on_files;
+mod sales;
 #[cfg(feature = "schemas")]
 mod scoring;
 mod state_size;

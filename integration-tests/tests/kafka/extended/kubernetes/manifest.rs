@@ -24,17 +24,15 @@ pub(super) fn duration(text: &str, key: &str) -> Duration {
     Duration::from_secs(value(text, key).parse().unwrap())
 }
 
-/// Returns the options in the image's `ENTRYPOINT` and the container's `args`, each as `--name=value`.
+/// Returns the image's state directory and HTTP port as options of the test program, each as `--name=value`.
 pub(super) fn arguments() -> Vec<String> {
-    let entrypoint = DOCKERFILE.lines().find_map(|line| line.strip_prefix("ENTRYPOINT "));
-    let mut all: Vec<String> = serde_json::from_str(entrypoint.unwrap()).unwrap();
-    all.retain(|argument| argument.starts_with("--") && argument != "--");
-    all.extend(
-        block("args")
-            .lines()
-            .filter_map(|line| Some(line.trim().strip_prefix("- ")?.to_owned())),
-    );
-    all
+    let variable = |name: &str| {
+        let prefix = format!("ENV {name}=");
+        DOCKERFILE.lines().find_map(|line| line.strip_prefix(&prefix)).unwrap()
+    };
+    let (_, port) = variable("HTTP_ADDRESS").rsplit_once(':').unwrap();
+    let state_dir = variable("MILLSTREAM_STATE_DIR");
+    vec![format!("--state-dir={state_dir}"), format!("--http={port}")]
 }
 
 /// Returns the container's variables that have a literal value.
