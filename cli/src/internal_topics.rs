@@ -15,6 +15,11 @@ pub(crate) fn is_internal(application: &str, topic: &str) -> bool {
         || manifest::has_internal_name(application, topic)
 }
 
+/// The name may lack the application ID, as in the description of a topology.
+pub(crate) fn is_repartition(topic: &str) -> bool {
+    topic.ends_with("-repartition") || manifest::is_subscription(&format!("-{topic}"))
+}
+
 /// The versions topic does not count, because it must outlive a version to keep that from starting again.
 fn is_of_version(application: &str, topic: &str) -> bool {
     topic == results_topic(application)

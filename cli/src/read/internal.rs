@@ -15,13 +15,12 @@ use millstream::{
 use serde_json::{Value, json};
 
 use super::decode::{as_text, guess_value};
-use crate::{failure::Result, internal_topics::is_changelog};
+use crate::{
+    failure::Result,
+    internal_topics::{is_changelog, is_repartition},
+};
 
 type Decode<'a> = &'a dyn Fn(&[u8]) -> Result<Value>;
-
-fn is_repartition(topic: &str) -> bool {
-    topic.ends_with("-repartition") || manifest::is_subscription(topic)
-}
 
 /// Returns whether a record carries internal progress or clocks instead of application data.
 pub(super) fn is_bookkeeping(topic: &str, record: &RawRecord<'_>) -> bool {

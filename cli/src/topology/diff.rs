@@ -8,8 +8,9 @@ use millstream::internal::dsl::manifest::{keep_names_call, without_numbers};
 
 use super::{
     parse::{Operators, TIMER_INDEX, TTL_INDEX},
-    shape::{Shape, hash, is_repartition, shapes},
+    shape::{Shape, hash, shapes},
 };
+use crate::internal_topics::is_repartition;
 
 type Shapes = BTreeMap<String, Shape>;
 /// The name and shape of an operator, store or topic.

@@ -4,9 +4,10 @@ use std::{
     hash::{DefaultHasher, Hash, Hasher},
 };
 
-use millstream::internal::dsl::manifest::{is_subscription, without_numbers};
+use millstream::internal::dsl::manifest::without_numbers;
 
 use super::parse::{Operator, Operators};
+use crate::internal_topics::is_repartition;
 
 /// Three hashes that identify an operator across versions of a topology. All ignore the numbers in generated names.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -21,11 +22,6 @@ pub(super) struct Shape {
 
 /// The number of upstream steps that are hashed.
 const MAX_UPSTREAM_STEPS: usize = 32;
-
-pub(super) fn is_repartition(topic: &str) -> bool {
-    // A description has no application ID before the name.
-    topic.ends_with("-repartition") || is_subscription(&format!("-{topic}"))
-}
 
 pub(super) fn hash(value: impl Hash) -> u64 {
     let mut hasher = DefaultHasher::new();
