@@ -191,19 +191,14 @@ impl Planner<'_> {
     fn check_waits(&self, plan: &mut Plan, output: &str, difference: &Difference<'_>) {
         let (old, new, Switch { from, to, .. }) = (&self.old.program, &self.new.program, self.switch);
         let bound_ms = |program: &Program, topic| program.sort_bounds_ms.get(topic).copied().unwrap_or(0);
-        let wait_ms = |program: &Program, topic| {
-            let recorded = program
-                .paths
-                .as_ref()
-                .and_then(|paths| paths.waits_ms.get(topic).copied());
-            recorded.unwrap_or(program.max_delay_ms.cast_signed().max(bound_ms(program, topic)))
-        };
+        let wait_ms = |program: &Program, topic| program.paths.as_ref()?.waits_ms.get(topic).copied();
         let sources = difference
             .sources
             .iter()
             .filter(|(topic, _)| old.sources.contains(*topic));
         for (topic, _) in sources.filter(|(_, needs)| difference.uses_clock || needs.of_records.ms > 0) {
-            let ms = (bound_ms(new, topic) - bound_ms(old, topic)).max(wait_ms(new, topic) - wait_ms(old, topic));
+            let longer_ms = (wait_ms(new, topic).zip(wait_ms(old, topic))).map_or(0, |(new, old)| new - old);
+            let ms = longer_ms.max(bound_ms(new, topic) - bound_ms(old, topic));
             if ms > 0 {
                 let reason = format!(
                     "{to} waits {ms} ms longer for {topic} than {from}, but not at the switch, where records that are so late are \

@@ -61,6 +61,14 @@ fn add_to(version: &mut Version, id: &str, old: OldVersion) {
     for table in old.follows.into_iter().flat_map(|follows| follows.tables) {
         (version.rows.entry(table)).or_insert(if is_new { Rows::All } else { Rows::Saved });
     }
+    // Both releases have one `max_delay` for all sources.
+    let program = &mut version.program;
+    if let Some(paths) = &mut program.paths {
+        for topic in &program.sources {
+            let bound_ms = program.sort_bounds_ms.get(topic).copied().unwrap_or(0);
+            (paths.waits_ms).insert(topic.clone(), bound_ms.max(program.max_delay_ms.cast_signed()));
+        }
+    }
     let caveats = &mut version.caveats;
     caveats.extend((old.redeployed_until.iter()).flat_map(|(output, until)| Caveat::changed_delay(id, output, *until)));
     caveats.extend((old.dropped.iter()).map(|(output, released)| Caveat::dropped_output(output, *released)));
