@@ -17,6 +17,7 @@ use super::{
 #[diagnostic::on_unimplemented(
     message = "`{Self}` has no default serde",
     note = "for a type of your crate, derive `Serialize` and `Deserialize` and add `millstream::json_serde!({Self});`",
+    note = "to pipe a `&str` in a test, use `driver.input(topic, StringSerde, StringSerde)?.pipe(..)`",
     note = "for any other type, pass a serde, as in `Consumed::topic(name).value_serde(json())`"
 )]
 pub trait DefaultSerde: Sized + 'static {

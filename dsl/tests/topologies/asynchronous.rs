@@ -125,6 +125,26 @@ fn final_counts(stream: &Stream) -> Stream {
 const NONE: [i64; 0] = [];
 
 #[test]
+fn a_call_reads_the_last_header_of_a_name() {
+    let length = |call: Call<i64, i64>| {
+        ready(Ok::<_, BoxError>(
+            call.header("traceparent").map_or(-1, |id| id.len() as i64),
+        ))
+    };
+    let builder = StreamsBuilder::exact();
+    builder
+        .stream("in")
+        .map_values_async(length, Async::named("a"))
+        .to("out");
+    let driver = TopologyTestDriver::new(&builder.build().unwrap()).unwrap();
+    let input = driver.input::<i64, i64>("in", I64Serde, I64Serde).unwrap();
+    let traced = input.header("traceparent", "old").header("traceparent", "newer");
+    traced.header("other", "x").pipe(0, 0).unwrap();
+    input.header("other", "x").pipe(0, 0).unwrap();
+    assert_eq!(output(&driver), [5, -1]);
+}
+
+#[test]
 fn buffered_results_keep_input_order_and_do_not_count_towards_concurrency() {
     let service = Service::default();
     let driver = manual_driver(|s| service.call_for_each(&s, Async::named("a").concurrency(2)));

@@ -17,6 +17,14 @@ pub struct Call<K, V> {
     pub id: CallId,
     /// The number of the attempt, starting at 1. It is reset to 1 when the task restarts.
     pub attempt: u32,
+    pub(super) headers: Vec<(String, Option<Vec<u8>>)>,
+}
+
+impl<K, V> Call<K, V> {
+    /// Returns the value of the record's last header with this name, such as `traceparent`, unless that is null.
+    pub fn header(&self, name: &str) -> Option<&[u8]> {
+        self.headers.iter().rfind(|(own, _)| own == name)?.1.as_deref()
+    }
 }
 
 /// The idempotency key of a call. Its text is `application/operator/topic/partition/offset/number`, where the number

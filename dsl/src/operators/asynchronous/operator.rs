@@ -243,12 +243,15 @@ impl<K: Send + 'static, V: Send + 'static, W: Send + 'static, S: Send + 'static>
     }
 
     fn build_input(&self, queue: &Queue<W>, held: &HeldRecord, attempt: u32) -> Fallible<(Input<K, V, S>, usize)> {
+        let mut headers = Vec::new();
+        (held.context.headers).for_each(|name, value| headers.push((name.to_owned(), value.map(<[u8]>::to_vec))));
         let call = Call {
             key: self.deserialize(&self.plan.key, &held.input.key)?,
             value: self.deserialize(&self.plan.value, &held.input.value)?,
             timestamp: held.context.timestamp,
             id: self.ids.borrow_mut().id(held),
             attempt,
+            headers,
         };
         self.load_state(queue, held).map(|(state, size)| ((call, state), size))
     }
