@@ -410,8 +410,14 @@ fn the_first_record_of_a_partition_that_is_always_ahead_counts_for_the_bound() {
 }
 
 #[test]
-fn a_busy_thread_takes_no_sorted_partition_for_idle() {
+fn a_sorted_partition_is_not_idle_because_its_records_are_taken_late() {
     run_without_failure(4_269_197_495_224..4_269_197_495_225);
+    run_without_failure(4_269_197_496_644..4_269_197_496_645);
+}
+
+#[test]
+fn a_fast_record_after_a_snapshot_makes_its_partition_active() {
+    run_without_failure(4_269_197_495_185..4_269_197_495_186);
 }
 
 #[test]

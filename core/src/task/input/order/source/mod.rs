@@ -198,6 +198,9 @@ impl OrderedSource {
     pub(super) fn check_idleness(&mut self, buffer: &mut Buffer, check: &IdleCheck, now: Duration) -> bool {
         let before = self.watermark.committed_wait();
         let needs_lookup = (self.watermark).check_idleness(check, self.sorter.restored_position().is_some(), now);
+        if buffer.is_empty() && buffer.lag_is_zero() {
+            self.watermark.observe_caught_up();
+        }
         buffer.recommit |= self.watermark.committed_wait() != before;
         needs_lookup
     }

@@ -26,6 +26,8 @@ pub(super) struct Activity {
     /// The part of the current wait that had passed before the task was opened, and the highest time of that owner.
     resumed: (Duration, i64),
     checked_at: Duration,
+    /// The last check at which the task had taken all records of the partition.
+    caught_up_at: Duration,
 }
 
 /// The committed wait of a partition that has had only records from far behind.
@@ -76,6 +78,10 @@ impl Activity {
         self.has_timely_record = true;
     }
 
+    pub(super) fn on_caught_up(&mut self) {
+        self.caught_up_at = self.checked_at;
+    }
+
     pub(super) fn has_timely_record(&self) -> bool {
         self.has_timely_record || self.has_progress
     }
@@ -102,11 +108,11 @@ impl Activity {
         was_active: bool,
         now: Duration,
     ) -> Option<Duration> {
-        self.wait = wait;
+        (self.wait, self.checked_at) = (wait, now);
         let (is_first, advanced_at) = (self.advanced_at.is_none(), *self.advanced_at.get_or_insert(now));
         let quiet = now.saturating_sub(advanced_at);
-        // The thread may have been busy, so a record can have arrived at any time since the last check.
-        let stalled = std::mem::replace(&mut self.checked_at, now).saturating_sub(advanced_at);
+        // A record can wait long for its thread, or behind held ones, so only its earliest time of arrival counts.
+        let stalled = self.caught_up_at.saturating_sub(advanced_at);
         if !was_active {
             self.pause = self.least_lag_ms.map_or(quiet, |_| quiet.max(self.pause));
         }
@@ -117,8 +123,8 @@ impl Activity {
             self.resumed.0 = Duration::ZERO;
         }
         let lag_ms = millis(now) - newest_ms;
-        // A fast first record gives the partition no time, but that is not behind.
-        if complete_ms - newest_ms < RECOVERABLE_MS || complete_ms < 0 || (newest_ms < 0 && is_timely) {
+        // A snapshot and a fast first record give the partition no time, but that is not behind.
+        if complete_ms - newest_ms < RECOVERABLE_MS || complete_ms < 0 || (newest_ms <= 0 && is_timely) {
             self.was_live |= newest_ms >= 0;
             if has_advanced || is_timely || (is_first && (newest_ms > complete_ms || complete_ms < 0)) {
                 (self.active_at, self.least_lag_ms) = (Some(now), None);

@@ -309,6 +309,11 @@ impl Watermark {
         self.is_active() && idle_from <= Some(now)
     }
 
+    /// Notes that no record was left to take at the last check.
+    pub(crate) fn observe_caught_up(&mut self) {
+        self.activity.on_caught_up();
+    }
+
     /// Advances the promise by a horizon with this `time` and end offset. A sorter has reached `sorted_ms`.
     pub(crate) fn apply_horizon(&mut self, (mut time, end): (i64, i64), position: i64, sorted_ms: Option<i64>) {
         let limit = self.seal.until().max(self.complete.reached);

@@ -165,6 +165,7 @@ fn first_idle(watermark: &mut Watermark, mut each: impl FnMut(&mut Watermark, u3
     (0..30).find(|second| {
         each(watermark, *second);
         watermark.check_idleness(&looked_up(*second * WAIT), false, *second * WAIT);
+        watermark.observe_caught_up();
         !watermark.is_active()
     })
 }
