@@ -56,6 +56,7 @@ pub struct TaskGraph {
     pub(crate) backfill: super::backfill::Backfill,
     pub(crate) calls: AsyncOperators,
     pub(crate) last_source: Cell<Option<SourceIndex>>,
+    pub(crate) announcements: Rc<super::Announcements>,
     pub(crate) clocks: Rc<Clocks>,
     pub(crate) headers: RefCell<Headers>,
 }
@@ -96,6 +97,7 @@ impl TaskGraph {
     /// Announces upcoming records to a source's operators, so that stores can prefetch rows. Returns `false` if no
     /// operator uses this hint.
     pub fn expect(&self, source: SourceIndex, next: &[Upcoming<'_>]) -> bool {
+        self.announcements.0.update(|count| count + 1);
         self.entry(source).is_ok_and(|entry| entry.port.expect(next))
     }
     /// Returns the key as the source's serde would serialize it, if those bytes can differ from the record's key bytes.

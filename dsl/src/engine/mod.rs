@@ -94,7 +94,7 @@ pub(crate) use self::{
     marks::Marks,
     options::{GraphOptions, GraphPart},
     partitioning::{murmur2, partition_of_hash},
-    raw::Upcoming,
+    raw::{Announcements, Upcoming},
     receiver::{Children, Receiver, StreamPort, TableChildren, TablePort, TableReceiver},
     source::{Skipped, SourceFactory, SourcePort},
     source_errors::SourceErrors,

@@ -1,15 +1,15 @@
 //! The `merge` operator.
-use std::{collections::BTreeSet, slice::from_ref, sync::Arc};
+use std::{cell::Cell, collections::BTreeSet, rc::Rc, slice::from_ref, sync::Arc};
 
 use crate::{
-    engine::{Children, NodeFactory, ProcessResult, Receiver, Record, TaskContext, Upcoming, port},
+    engine::{Announcements, Children, NodeFactory, ProcessResult, Receiver, Record, TaskContext, Upcoming, port},
     ordered::IntoOrdered,
     serde::{Assurance, SharedSerde, normalized},
     stream::{KStream, Named, factory},
     topology::{Builder, Operator, Step, TopologyWriter},
 };
 
-/// Forwards every record unchanged. Used for merges and branches.
+/// Forwards every record unchanged. Used for branches.
 pub(crate) struct PassThrough<K, V> {
     pub(crate) children: Children<K, V>,
 }
@@ -23,10 +23,32 @@ impl<K, V> Receiver<K, V> for PassThrough<K, V> {
     }
 }
 
+/// Like [`PassThrough`], for a node with several parents.
+struct Merge<K, V> {
+    children: Children<K, V>,
+    announcements: Rc<Announcements>,
+    /// The number of the announcement that was passed on last.
+    passed_on: Cell<u64>,
+}
+impl<K, V> Receiver<K, V> for Merge<K, V> {
+    fn receive(&self, cx: &TaskContext, record: Record<'_, K, V>) -> ProcessResult {
+        self.children.forward(cx, record)
+    }
+
+    /// An announcement takes every branch. If each passed it on, the calls would double with every merge in a row.
+    fn expect(&self, next: &[Upcoming<'_>]) -> bool {
+        let current = self.announcements.0.get();
+        self.passed_on.replace(current) != current && self.children.expect(next)
+    }
+}
+
 pub(super) fn pass_through<K: 'static, V: 'static>() -> Arc<dyn NodeFactory> {
     factory(|scope| {
-        let children = scope.children()?;
-        Ok(port(PassThrough::<K, V> { children }))
+        Ok(port(Merge::<K, V> {
+            children: scope.children()?,
+            announcements: scope.context().shared(""),
+            passed_on: Cell::new(0),
+        }))
     })
 }
 

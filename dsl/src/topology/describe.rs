@@ -12,6 +12,7 @@ pub(super) fn describe(nodes: &[Node], groups: &[Vec<usize>]) -> String {
     let mut order = JavaNodeOrder {
         nodes,
         sizes: vec![1; nodes.len()],
+        increments: vec![None; nodes.len()],
         links: vec![Links::default(); nodes.len()],
     };
     let mut out = String::from("Topologies:\n ");
@@ -46,6 +47,8 @@ struct JavaNodeOrder<'a> {
     nodes: &'a [Node],
     /// Java's node size: one plus the number of descendants, each counted once per path.
     sizes: Vec<u64>,
+    /// During `increase_size`, what each ancestor has received so far.
+    increments: Vec<Option<u64>>,
     links: Vec<Links>,
 }
 
@@ -73,10 +76,26 @@ impl JavaNodeOrder<'_> {
         *set(&mut self.links[node]) = tree;
     }
 
+    /// Adds `by` to a node and its ancestors, once for each path. Java walks the paths, whose number doubles with each
+    /// branch that merges again. Here each ancestor is visited once, after all its descendants.
     fn increase_size(&mut self, node: usize, by: u64) {
-        self.sizes[node] = self.sizes[node].saturating_add(by);
-        for parent in self.links[node].parents.in_order() {
-            self.increase_size(parent, by);
+        let (mut parents_first, mut stack) = (Vec::new(), vec![(node, false)]);
+        while let Some((node, has_parents_listed)) = stack.pop() {
+            if has_parents_listed {
+                parents_first.push(node);
+            } else if self.increments[node].is_none() {
+                self.increments[node] = Some(0);
+                stack.push((node, true));
+                stack.extend(self.links[node].parents.items().map(|parent| (parent, false)));
+            }
+        }
+        self.increments[node] = Some(by);
+        for node in parents_first.into_iter().rev() {
+            let by = self.increments[node].take().unwrap_or(0);
+            self.sizes[node] = self.sizes[node].saturating_add(by);
+            for parent in self.links[node].parents.items() {
+                self.increments[parent] = self.increments[parent].map(|sum| sum.saturating_add(by));
+            }
         }
     }
 

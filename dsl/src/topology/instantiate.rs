@@ -142,6 +142,7 @@ fn assemble(
         clocks: Clocks::new(context.clone(), timed, calls.clone(), hooks.caches.clone()),
         calls,
         last_source: Default::default(),
+        announcements: context.shared(""),
         _deadlines: deadlines,
         context,
         source_topics,

@@ -48,6 +48,11 @@ impl JavaTree {
         self.balance(new);
     }
 
+    /// Returns the items in the order of their insertion.
+    pub(super) fn items(&self) -> impl Iterator<Item = usize> {
+        self.nodes.iter().map(|node| node.item)
+    }
+
     pub(super) fn in_order(&self) -> Vec<usize> {
         let (mut out, mut stack, mut index) = (Vec::new(), Vec::new(), self.root);
         loop {

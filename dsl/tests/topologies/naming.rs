@@ -167,3 +167,19 @@ fn fingerprint_changes_only_if_the_topology_changes() -> TestResult {
     assert_ne!(make(false)?.fingerprint(), make(true)?.fingerprint());
     Ok(())
 }
+
+/// This topology has 2^125 paths. The description counts them, and the hints for prefetching take every branch.
+#[test]
+fn a_chain_of_branches_and_merges_runs_without_visiting_each_path() -> TestResult {
+    let builder = StreamsBuilder::exact();
+    let mut stream = builder.stream::<String, i64>("in");
+    for rule in 0..125 {
+        let matches = stream.filter(move |_, n| *n == rule).map_values(|n| n + 1);
+        stream = matches.merge(&stream.filter(move |_, n| *n != rule));
+    }
+    stream.to("out");
+    let runner = millstream_dsl::internal::testing::Runner::new(&builder.build()?)?;
+    runner.pipe_at("in", String::from("ann"), 100_i64, 0)?;
+    assert_eq!(crate::support::values::<i64>(&runner, "out"), [125]);
+    Ok(())
+}
