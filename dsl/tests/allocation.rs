@@ -1,7 +1,13 @@
-//! Verifies with a counting allocator that a chain of stateless operators allocates nothing per record.
+//! Verifies with a counting allocator that a chain of stateless operators allocates nothing per record, and that a record
+//! with many results does not hold them all.
 mod support;
 
-use std::{cell::Cell, error::Error, rc::Rc};
+use std::{
+    cell::Cell,
+    error::Error,
+    rc::Rc,
+    sync::{Arc, Mutex},
+};
 
 use millstream_dsl::{
     engine::{RawHeaders, RawRecord},
@@ -69,5 +75,68 @@ fn the_allocation_counter_detects_allocations() -> Result<(), Box<dyn Error>> {
     let (allocations, sent) = allocations_per_thousand(&builder.build()?)?;
     assert_eq!(sent, 1_010);
     assert!(allocations >= 1_000, "{allocations}");
+    Ok(())
+}
+
+const LARGE_ROWS: i64 = 8_000;
+
+type Results = fn(&StreamsBuilder, &KStream<i64, Vec<u8>>) -> KStream<i64, i64>;
+
+/// Pipes 32 MB of records into `in`, and then one small record into `last.0` at the time `last.1`. The last record must
+/// cause a result with the number of each large one, in order. Returns the most memory that it has held meanwhile.
+fn bytes_held_for(keys: i64, last: (&str, i64), define: Results) -> Result<u64, Box<dyn Error>> {
+    let (builder, seen) = (StreamsBuilder::like_kafka_streams(), Arc::new(Mutex::new(Vec::new())));
+    let results = seen.clone();
+    define(&builder, &builder.stream("in"))
+        .for_each(move |_, n| results.lock().iter_mut().for_each(|all| all.push(*n)));
+    let driver = TopologyTestDriver::new(&builder.build()?)?;
+    let input = driver.input("in", I64Serde, BytesSerde)?;
+    for n in 0..LARGE_ROWS {
+        input.at_ms(1_000 + n / 4).pipe(n % keys, n.to_be_bytes().repeat(500))?;
+    }
+    driver.advance_wall_clock(seconds(10))?;
+    let (input, mut result) = (driver.input(last.0, I64Serde, BytesSerde)?, Ok(()));
+    let held = allocation_counter::measure(|| result = input.at_ms(last.1).pipe(0, vec![0; 8]));
+    result?;
+    assert!(seen.lock().is_ok_and(|seen| seen.iter().copied().eq(0..LARGE_ROWS)));
+    Ok(held.bytes_max)
+}
+
+fn number(value: &[u8]) -> i64 {
+    value.first_chunk().map_or(-1, |bytes| i64::from_be_bytes(*bytes))
+}
+
+fn numbers(windows: &KTable<Windowed<i64>, Vec<u8>>) -> KStream<i64, i64> {
+    (windows.to_stream()).map(|window, value| (window.key, value.as_deref().map_or(-1, number)))
+}
+
+#[test]
+fn windows_that_close_together_are_read_in_pages() -> Result<(), Box<dyn Error>> {
+    let held = bytes_held_for(LARGE_ROWS, ("in", 86_400_000), |_, input| {
+        let windows = input.group_by_key().windowed_by(TimeWindows::of(hours(1)));
+        numbers(&windows.emit(EmitStrategy::OnWindowClose).reduce(|_, new| new.clone()))
+    })?;
+    assert!(held < 4 << 20, "{held} bytes");
+    Ok(())
+}
+
+#[test]
+fn sessions_that_close_together_are_read_in_pages() -> Result<(), Box<dyn Error>> {
+    let held = bytes_held_for(LARGE_ROWS, ("in", 86_400_000), |_, input| {
+        let sessions = input.group_by_key().windowed_by(SessionWindows::of(hours(1)));
+        numbers(&sessions.emit(EmitStrategy::OnWindowClose).reduce(|_, new| new.clone()))
+    })?;
+    assert!(held < 4 << 20, "{held} bytes");
+    Ok(())
+}
+
+#[test]
+fn the_matches_of_a_hot_key_are_read_in_pages() -> Result<(), Box<dyn Error>> {
+    let held = bytes_held_for(1, ("other", 5_000), |builder, input| {
+        let other = builder.stream::<i64, Vec<u8>>("other");
+        input.join_stream(&other, |left, _| number(left), JoinWindows::of(hours(1)))
+    })?;
+    // The rows that the store has evicted last return to its cache.
+    assert!(held < 16 << 20, "{held} bytes");
     Ok(())
 }

@@ -1,6 +1,10 @@
 //! The untyped stores and the state of a task. Applications use the typed stores of the DSL.
 pub use crate::{
-    database::disk::{DiskCopy, MemoryDisk},
+    database::{
+        FIRST_PAGE_ROWS,
+        disk::{DiskCopy, MemoryDisk},
+        next_page_rows,
+    },
     headers::{RecordContext, SourceRecord, UpdateContext},
     rows::{
         row_headers::keep_headers,
@@ -10,6 +14,7 @@ pub use crate::{
     spec::{Admission, ChangeLogger, ChangelogRecord, LoggedHeaders, NoChangelog, StoreIndex, row_cache_bytes},
     stores::{
         changelog_format::ChangelogFormat,
+        closed::{ClosedRow, ClosedScan},
         core::{CachedUpdate, Refresh},
         key_value::{KeyValueStore, Row, Rows},
         live_rows::LiveRows,
@@ -19,7 +24,7 @@ pub use crate::{
         suppress::{BufferTotals, Evicted, SuppressBuffer},
         transfer::{is_reload_marker, unstaged},
         versioned::{VersionedRow, VersionedStore},
-        window::{RowOrder, WindowRow, WindowRows, WindowStore},
+        window::{MoreWindows, RowOrder, WindowRow, WindowRows, WindowStore},
     },
     task::{
         committed::TaskDatabase,

@@ -67,3 +67,15 @@ fn a_new_window_allocates_its_row() {
         "{allocated} allocations of 1000 puts"
     );
 }
+
+#[test]
+fn a_scan_holds_few_large_rows() {
+    let state = open(key_value());
+    let store = state.key_value("kv").unwrap();
+    for n in 0..400_u32 {
+        store.put(&n.to_be_bytes(), Some(&[7; 50_000]), 0, &context(0)).unwrap();
+    }
+    state.commit(&[]).unwrap();
+    let held = allocation_counter::measure(|| assert_eq!(store.range(None, None, false).count(), 400));
+    assert!(held.bytes_max < 2 << 20, "{} bytes", held.bytes_max);
+}

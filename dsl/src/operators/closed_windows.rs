@@ -5,12 +5,14 @@
 //! Normally, input records trigger the emission. If the clock is *scheduled*, `engine/time/schedule.rs` triggers it instead.
 use std::{
     cell::{Cell, RefCell},
-    collections::VecDeque,
     rc::Rc,
     sync::Arc,
 };
 
-use millstream_state::Headers;
+use millstream_state::{
+    Headers,
+    internal::{ClosedRow, ClosedScan},
+};
 
 use crate::{
     engine::{
@@ -19,6 +21,7 @@ use crate::{
         grace::Grace,
         time::{Clock, EmitPosition, HasTime, TimedOperator},
     },
+    table::faults,
     topology::{
         Operator,
         operator::{Span, Timing},
@@ -27,19 +30,10 @@ use crate::{
     window::{Alignment, Emission, EmitStrategy, SharedWindows, Window},
 };
 
-/// The final result of a window, as it is stored.
-pub(crate) struct ClosedRow {
-    pub(crate) time: i64,
-    pub(crate) key: Rc<[u8]>,
-    pub(crate) window: Window,
-    pub(crate) value: Rc<[u8]>,
-    pub(crate) timestamp: i64,
-}
-
 /// The store and the output of an aggregation.
 pub(crate) trait ClosedRows {
-    /// Returns the rows with times in `from..=to`, in a deterministic order by time.
-    fn fetch(&self, cx: &TaskContext, from: i64, to: i64) -> Result<Vec<ClosedRow>, Box<ProcessError>>;
+    /// Returns the rows with times in `from..=to`, in a deterministic order by time, or `None` if there can be none.
+    fn fetch(&self, cx: &TaskContext, from: i64, to: i64) -> Result<Option<ClosedScan>, Box<ProcessError>>;
     fn emit(&self, cx: &TaskContext, row: &ClosedRow, headers: &Headers) -> ProcessResult;
 }
 
@@ -93,9 +87,9 @@ impl<W: WindowOperator> TimedOperator for W {
     fn assume_no_input_before(&self, cx: &TaskContext, time: i64) -> ProcessResult {
         let closed = self.closed_windows();
         closed.clock.advance(time);
-        if self.next_due() <= closed.clock.now() && closed.fetched.borrow().is_empty() {
+        if self.next_due() <= closed.clock.now() && closed.fetched.borrow().is_none() {
             let fetched = closed.fetch(cx, self.rows(), closed.last_closed_time())?;
-            closed.move_position_to_first(&fetched);
+            closed.move_position_to_first(fetched.as_deref());
             closed.fetched.replace(fetched);
         }
         Ok(())
@@ -164,6 +158,16 @@ impl Calendar {
     }
 }
 
+/// Says whether a task from before a move has emitted the row with this key and position.
+type WasEmitted = Box<dyn Fn(&[u8], i64) -> bool>;
+
+/// The rows of a fetch that have not been emitted. They have closed, so they do not change while `rest` is read.
+struct Fetched {
+    first: ClosedRow,
+    rest: ClosedScan,
+    was_emitted: Option<WasEmitted>,
+}
+
 /// The clock of an aggregation, and the progress of its final results.
 pub(crate) struct ClosedWindows {
     pub(crate) clock: Rc<Clock>,
@@ -174,13 +178,14 @@ pub(crate) struct ClosedWindows {
     /// How long after its time a row closes, unless there is a `calendar`.
     span_ms: i64,
     calendar: Option<Calendar>,
+    node: Arc<str>,
     store: Rc<str>,
     /// The position is committed as a row's time plus this offset, to match the value that Kafka Streams commits.
     offset_ms: i64,
     /// Until this wall-clock time, processing a record emits only the rows that would otherwise expire.
     throttled_until: Cell<i64>,
     /// The remaining rows of the last fetch, and the time up to which it read.
-    fetched: RefCell<VecDeque<ClosedRow>>,
+    fetched: RefCell<Option<Box<Fetched>>>,
     fetched_to: Cell<i64>,
 }
 
@@ -241,6 +246,7 @@ impl ClosedWindows {
         }
         Self {
             clock,
+            node: scope.name().clone(),
             store,
             offset_ms,
             emitted,
@@ -305,29 +311,51 @@ impl ClosedWindows {
         self.emit_until(cx, rows, self.last_closed_time(), headers, &mut cx.inline_budget())
     }
 
-    /// Returns the rows up to `to` that have not been emitted.
+    /// Returns the rows up to `to` that have not been emitted, unless there are none.
     fn fetch(
         &self,
         cx: &TaskContext,
         rows: &dyn ClosedRows,
         to: i64,
-    ) -> Result<VecDeque<ClosedRow>, Box<ProcessError>> {
+    ) -> Result<Option<Box<Fetched>>, Box<ProcessError>> {
         let EmitPosition { next, rows: count, .. } = &*self.emitted;
-        let mut fetched: VecDeque<_> = rows.fetch(cx, next.get(), to)?.into();
         self.fetched_to.set(to);
-        if let Some(was_emitted) = cx.marks.emitted_before_move(&self.store) {
-            fetched.retain(|row| !was_emitted(&row.key, row.time.saturating_add(self.offset_ms)));
+        let Some(mut rest) = rows.fetch(cx, next.get(), to)? else {
+            return Ok(None);
+        };
+        let was_emitted = cx
+            .marks
+            .emitted_before_move(&self.store)
+            .map(|f| Box::new(f) as WasEmitted);
+        let mut emitted = count.get();
+        while let Some(first) = self.next_row(&mut rest, was_emitted.as_ref())? {
+            if emitted <= 0 || first.time != next.get() {
+                return Ok(Some(Box::new(Fetched {
+                    first,
+                    rest,
+                    was_emitted,
+                })));
+            }
+            emitted -= 1;
         }
-        let emitted = fetched.iter().zip(0..count.get());
-        let emitted = emitted.take_while(|(row, _)| row.time == next.get()).count();
-        fetched.drain(..emitted);
-        Ok(fetched)
+        Ok(None)
     }
 
-    fn move_position_to_first(&self, fetched: &VecDeque<ClosedRow>) {
-        let first = fetched
-            .front()
-            .map_or(self.fetched_to.get().saturating_add(1), |row| row.time);
+    fn next_row(
+        &self,
+        scan: &mut ClosedScan,
+        was_emitted: Option<&WasEmitted>,
+    ) -> Result<Option<ClosedRow>, Box<ProcessError>> {
+        while let Some(row) = scan.next_row().map_err(|e| faults::store(&self.node, e))? {
+            if !was_emitted.is_some_and(|was_emitted| was_emitted(&row.key, row.time.saturating_add(self.offset_ms))) {
+                return Ok(Some(row));
+            }
+        }
+        Ok(None)
+    }
+
+    fn move_position_to_first(&self, fetched: Option<&Fetched>) {
+        let first = fetched.map_or(self.fetched_to.get().saturating_add(1), |fetched| fetched.first.time);
         if self.emitted.next.replace(first) != first {
             self.emitted.rows.set(0);
         }
@@ -349,16 +377,25 @@ impl ClosedWindows {
         let mut fetched = self.fetched.take();
         let mut should_continue = true;
         while should_continue && next.get() <= to {
-            if let Some(row) = fetched.pop_front() {
-                cx.in_deferred_result(&row.key, || rows.emit(cx, &row, headers))?;
+            if let Some(Fetched {
+                first,
+                rest,
+                was_emitted,
+            }) = fetched.as_deref_mut()
+            {
+                cx.in_deferred_result(&first.key, || rows.emit(cx, first, headers))?;
                 count.set(count.get() + 1);
                 should_continue = has_time();
+                match self.next_row(rest, was_emitted.as_ref())? {
+                    Some(row) => *first = row,
+                    None => fetched = None,
+                }
             } else {
                 fetched = self.fetch(cx, rows, to)?;
             }
-            self.move_position_to_first(&fetched);
+            self.move_position_to_first(fetched.as_deref());
         }
-        if !fetched.is_empty() {
+        if fetched.is_some() {
             self.fetched.replace(fetched);
         }
         Ok(())

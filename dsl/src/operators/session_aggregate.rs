@@ -7,7 +7,7 @@ use std::{cell::RefCell, rc::Rc, sync::Arc};
 
 use millstream_state::{
     Headers,
-    internal::{SessionStore, WindowList},
+    internal::{ClosedRow, ClosedScan, SessionStore, WindowList},
 };
 
 use crate::{
@@ -23,7 +23,7 @@ use crate::{
 };
 
 use super::{
-    closed_windows::{ClosedRow, ClosedRows, ClosedWindows, WindowOperator, declare_backdating},
+    closed_windows::{ClosedRows, ClosedWindows, WindowOperator, declare_backdating},
     fold::Fold,
 };
 
@@ -301,26 +301,20 @@ impl<K: 'static, V: 'static, A: 'static> SessionAggregate<K, V, A> {
 }
 
 impl<K: 'static, V: 'static, A: 'static> ClosedRows for SessionAggregate<K, V, A> {
-    fn fetch(&self, _: &TaskContext, from: i64, to: i64) -> Result<Vec<ClosedRow>, Box<ProcessError>> {
-        let rows = self
-            .store
-            .find_kept(from, to)
-            .map_err(|e| faults::store(&self.node, e))?;
-        let rows = rows.into_iter().map(|row| ClosedRow {
-            time: row.end,
-            key: row.key,
-            window: Window {
-                start: row.start,
-                end: row.end,
-            },
-            value: row.value,
-            timestamp: row.end,
-        });
-        Ok(rows.collect())
+    fn fetch(&self, _: &TaskContext, from: i64, to: i64) -> Result<Option<ClosedScan>, Box<ProcessError>> {
+        Ok(Some(self.store.find_kept(from, to)))
     }
 
     fn emit(&self, cx: &TaskContext, row: &ClosedRow, headers: &Headers) -> ProcessResult {
-        self.send(cx, &row.key, row.window, Some(&self.read(&row.value)?), None, headers)
+        let (start, end) = (row.session_start, row.time);
+        self.send(
+            cx,
+            &row.key,
+            Window { start, end },
+            Some(&self.read(&row.value)?),
+            None,
+            headers,
+        )
     }
 }
 

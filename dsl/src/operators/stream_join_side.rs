@@ -10,7 +10,7 @@ use std::{
 
 use millstream_state::{
     Headers,
-    internal::{RowList, WindowList, WindowStore},
+    internal::{FIRST_PAGE_ROWS, RowList, WindowList, WindowStore, next_page_rows},
 };
 
 use crate::{
@@ -111,9 +111,6 @@ pub(crate) fn side_factory<K: 'static, V: 'static, VO: 'static, VR: 'static>(
     (Operator::stream_join(Time::Clock(timing)), factory)
 }
 
-/// The initial and the maximum number of waiting rows per read.
-const ROWS_PER_READ: (usize, usize) = (16, 1_024);
-
 struct Buffers<K, V, VO> {
     key: Vec<u8>,
     waiting_row: (Vec<u8>, Vec<u8>),
@@ -191,24 +188,24 @@ impl<K: 'static, V: 'static, VO: 'static, VR: 'static> JoinSideOperator<K, V, VO
         let from = self.earliest_match_time(record.timestamp);
         let to = record.timestamp.saturating_add(plan.windows.after_ms).max(0);
         let mut is_unmatched = true;
-        self.other
-            .fetch_into(key, from, to, matches)
-            .map_err(|e| faults::store(&self.node, e))?;
+        let store_failed = |e| faults::store(&self.node, e);
+        let mut more = self
+            .other
+            .fetch_first_into(key, from, to, matches)
+            .map_err(store_failed)?;
         let waiting = self.waiting.as_ref();
         let waiting = waiting.map(|waiting| (waiting, cx.update_context(record.timestamp, record.headers)));
-        for (time, value) in matches.iter() {
-            is_unmatched = false;
-            if let Some((waiting, context)) = &waiting {
-                waiting.remove_matched((time, plan.side.other(), key), context, waiting_row)?;
+        loop {
+            for (time, value) in matches.iter() {
+                is_unmatched = false;
+                if let Some((waiting, context)) = &waiting {
+                    waiting.remove_matched((time, plan.side.other(), key), context, waiting_row)?;
+                }
+                self.forward_match(cx, record, (time, value), &mut decoded.other)?;
             }
-            read_into(&*plan.other_value, Some(value), &mut decoded.other)
-                .map_err(|e| faults::row::<VO>(&self.node, &plan.other_store, e))?;
-            let forward = || self.forward(cx, record, decoded.other.as_ref(), record.timestamp.max(time));
-            match (&waiting, plan.side) {
-                (None, _) => forward(),
-                (_, JoinSide::Left) => cx.with_distance(time - record.timestamp, forward),
-                (_, JoinSide::Right) => cx.with_distance(record.timestamp - time, forward),
-            }?;
+            if !more.next_into(matches).map_err(store_failed)? {
+                break;
+            }
         }
         if !(is_unmatched && plan.is_outer) {
             return Ok(());
@@ -234,6 +231,25 @@ impl<K: 'static, V: 'static, VO: 'static, VR: 'static> JoinSideOperator<K, V, VO
                 cx.with_distance(DELAYED, || self.forward(cx, record, None, record.timestamp))
             }
             _ => self.forward(cx, record, None, record.timestamp),
+        }
+    }
+
+    #[inline]
+    fn forward_match(
+        &self,
+        cx: &TaskContext,
+        record: &Record<'_, K, V>,
+        (time, value): (i64, &[u8]),
+        other: &mut Option<VO>,
+    ) -> ProcessResult {
+        let plan = &*self.plan;
+        read_into(&*plan.other_value, Some(value), other)
+            .map_err(|e| faults::row::<VO>(&self.node, &plan.other_store, e))?;
+        let forward = || self.forward(cx, record, other.as_ref(), record.timestamp.max(time));
+        match (&self.waiting, plan.side) {
+            (None, _) => forward(),
+            (_, JoinSide::Left) => cx.with_distance(time - record.timestamp, forward),
+            (_, JoinSide::Right) => cx.with_distance(record.timestamp - time, forward),
         }
     }
 
@@ -330,7 +346,7 @@ impl<K: 'static, V: 'static, VO: 'static, VR: 'static> JoinSideOperator<K, V, VO
         let (mut scan_from, mut has_time) = (None, cx.inline_budget());
         from.clear();
         from.extend_from_slice(&self.time.scan_from.get().to_be_bytes());
-        let (mut rows, max_rows) = ROWS_PER_READ;
+        let mut rows = FIRST_PAGE_ROWS;
         'all: loop {
             waiting.list(from, rows, list)?;
             let mut last = None;
@@ -371,7 +387,7 @@ impl<K: 'static, V: 'static, VO: 'static, VR: 'static> JoinSideOperator<K, V, VO
             from.extend_from_slice(last);
             // Appending a zero byte gives the smallest key after `last`.
             from.push(0);
-            rows = (rows * 4).min(max_rows);
+            rows = next_page_rows(rows, list.iter().map(|(_, row)| row.len()));
         }
         self.time.scan_from.set(scan_from.map_or(u64::MAX, in_key_order));
         Ok(())
@@ -406,7 +422,7 @@ impl<K: 'static, V: 'static, VO: 'static, VR: 'static> JoinSideOperator<K, V, VO
         ] {
             let mut from = cursor.get().max(time.scan_from.get()).to_be_bytes().to_vec();
             'pass: loop {
-                waiting.list(&from, ROWS_PER_READ.0, &mut buffers.waiting)?;
+                waiting.list(&from, FIRST_PAGE_ROWS, &mut buffers.waiting)?;
                 from.clear();
                 for (row_key, row) in buffers.waiting.iter() {
                     let unmatched =

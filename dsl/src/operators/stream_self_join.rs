@@ -3,7 +3,7 @@
 //! Each record is joined with itself, and with each earlier record as both the left and the right side.
 use std::{any::Any, cell::Cell, rc::Rc, sync::Arc};
 
-use millstream_state::internal::{WindowList, WindowStore};
+use millstream_state::internal::{MoreWindows, WindowList, WindowStore};
 
 use crate::{
     engine::{
@@ -103,28 +103,28 @@ impl<K: 'static, V: 'static, VO: 'static, VR: 'static> SelfJoin<K, V, VO, VR> {
         let reusable = record.key_bytes.filter(|_| plan.reuse_key_bytes.applies(cx));
         let key = encode::key(&self.node, &plan.key, record.key, reusable, key_buffer)?;
         let (before, after) = (plan.windows.before_ms, plan.windows.after_ms);
-        self.fetch(key, record.timestamp, (before, after), others)?;
-        for (time, value) in others.iter() {
+        let mut more = self.fetch(key, record.timestamp, (before, after), others)?;
+        self.each(others, &mut more, |time, value| {
             read_into(&*plan.other_value, Some(value), right)
                 .map_err(|e| faults::row::<VO>(&self.node, self.store.name(), e))?;
-            let Some(other) = right else { continue };
+            let Some(other) = right else { return Ok(()) };
             let result = self.call(cx, record.key, record.value, other)?;
-            self.forward(cx, record, &result, record.timestamp.max(time))?;
+            self.forward(cx, record, &result, record.timestamp.max(time))
+        })?;
+        if before != after || !more.is_none() {
+            more = self.fetch(key, record.timestamp, (after, before), others)?;
         }
-        if before != after {
-            self.fetch(key, record.timestamp, (after, before), others)?;
-        }
-        for (time, value) in others.iter() {
+        self.each(others, &mut more, |time, value| {
             if record.timestamp < time && !is_self_match_done {
                 is_self_match_done = true;
                 self.forward(cx, record, &with_itself, record.timestamp)?;
             }
             read_into(&*plan.value, Some(value), left)
                 .map_err(|e| faults::row::<V>(&self.node, self.store.name(), e))?;
-            let Some(other) = left else { continue };
+            let Some(other) = left else { return Ok(()) };
             let result = self.call(cx, record.key, other, as_other)?;
-            self.forward(cx, record, &result, record.timestamp.max(time))?;
-        }
+            self.forward(cx, record, &result, record.timestamp.max(time))
+        })?;
         if !is_self_match_done {
             self.forward(cx, record, &with_itself, record.timestamp)?;
         }
@@ -132,10 +132,31 @@ impl<K: 'static, V: 'static, VO: 'static, VR: 'static> SelfJoin<K, V, VO, VR> {
     }
 
     /// Fetches the records of a key from `time - before` to `time + after`.
-    fn fetch(&self, key: &[u8], time: i64, (before, after): (i64, i64), list: &mut WindowList) -> ProcessResult {
+    fn fetch(
+        &self,
+        key: &[u8],
+        time: i64,
+        (before, after): (i64, i64),
+        list: &mut WindowList,
+    ) -> Result<MoreWindows, Box<ProcessError>> {
         let (from, to) = (time.saturating_sub(before).max(0), time.saturating_add(after).max(0));
-        let fetched = self.store.fetch_into(key, from, to, list);
+        let fetched = self.store.fetch_first_into(key, from, to, list);
         fetched.map_err(|e| faults::store(&self.node, e))
+    }
+
+    /// Passes the time and the value of each fetched record to `f`.
+    fn each(
+        &self,
+        list: &mut WindowList,
+        more: &mut MoreWindows,
+        mut f: impl FnMut(i64, &[u8]) -> ProcessResult,
+    ) -> ProcessResult {
+        loop {
+            list.iter().try_for_each(|(time, value)| f(time, value))?;
+            if !more.next_into(list).map_err(|e| faults::store(&self.node, e))? {
+                return Ok(());
+            }
+        }
     }
 
     fn call(&self, cx: &TaskContext, key: &K, left: &V, right: &VO) -> Result<VR, Box<ProcessError>> {

@@ -4,7 +4,10 @@
 //! records. A late record is counted as dropped once for each closed window that it belongs to.
 use std::cell::RefCell;
 
-use millstream_state::Headers;
+use millstream_state::{
+    Headers,
+    internal::{ClosedRow, ClosedScan},
+};
 
 use crate::{
     engine::{DropReason, KeyReuse, ProcessError, ProcessResult, Receiver, Record, TaskContext, Upcoming, port},
@@ -16,7 +19,7 @@ use crate::{
 };
 
 use super::{
-    closed_windows::{ClosedRow, ClosedRows, ClosedWindows, WindowOperator, declare},
+    closed_windows::{ClosedRows, ClosedWindows, WindowOperator, declare},
     fold::Fold,
     window_results::{BaseAggregate, WindowResults},
 };
@@ -145,7 +148,7 @@ impl<K: 'static, V: 'static, A: 'static> WindowAggregate<K, V, A> {
 }
 
 impl<K: 'static, V: 'static, A: 'static> ClosedRows for WindowAggregate<K, V, A> {
-    fn fetch(&self, cx: &TaskContext, from: i64, to: i64) -> Result<Vec<ClosedRow>, Box<ProcessError>> {
+    fn fetch(&self, cx: &TaskContext, from: i64, to: i64) -> Result<Option<ClosedScan>, Box<ProcessError>> {
         let mut last_start = None;
         cx.call(&self.results.node, || {
             self.windows.each(to, |window| -> ProcessResult {
@@ -155,7 +158,7 @@ impl<K: 'static, V: 'static, A: 'static> ClosedRows for WindowAggregate<K, V, A>
         })??;
         // Most of the time no window starts in the range.
         if last_start.is_some_and(|start| start < from) {
-            return Ok(Vec::new());
+            return Ok(None);
         }
         self.results.fetch(cx, from, to)
     }

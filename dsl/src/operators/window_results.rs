@@ -1,10 +1,13 @@
 //! Stores and emits the results of time-windowed aggregations, one per key and window.
 use std::{cell::Cell, rc::Rc, sync::Arc};
 
-use millstream_state::{Headers, internal::WindowStore};
+use millstream_state::{
+    Headers,
+    internal::{ClosedRow, ClosedScan, WindowStore},
+};
 
 use super::{
-    closed_windows::{ClosedRow, ClosedRows, ClosedWindows},
+    closed_windows::{ClosedRows, ClosedWindows},
     fold::Fold,
 };
 use crate::{
@@ -276,24 +279,15 @@ impl<K: 'static, V: 'static, A: 'static> WindowResults<K, V, A> {
 }
 
 impl<K: 'static, V: 'static, A: 'static> ClosedRows for WindowResults<K, V, A> {
-    fn fetch(&self, _: &TaskContext, from: i64, to: i64) -> Result<Vec<ClosedRow>, Box<ProcessError>> {
-        let mut rows = self
-            .store
-            .fetch_closed(from, to)
-            .map_err(|e| faults::store(&self.node, e))?;
-        rows.sort_by(|a, b| (a.start, &a.key).cmp(&(b.start, &b.key)));
-        let rows = rows.into_iter().map(|row| ClosedRow {
-            time: row.start,
-            key: row.key,
-            window: self.plan.window(row.start),
-            value: row.value,
-            timestamp: row.timestamp,
-        });
-        Ok(rows.collect())
+    fn fetch(&self, _: &TaskContext, from: i64, to: i64) -> Result<Option<ClosedScan>, Box<ProcessError>> {
+        Ok(Some(self.store.fetch_closed(from, to)))
     }
 
     fn emit(&self, cx: &TaskContext, row: &ClosedRow, headers: &Headers) -> ProcessResult {
-        let (value, windowed) = (self.read(&row.value)?, self.windowed(&row.key, row.window)?);
+        let (value, windowed) = (
+            self.read(&row.value)?,
+            self.windowed(&row.key, self.plan.window(row.time))?,
+        );
         self.output
             .forward_result(cx, headers, &windowed, (Some(&value), None), row.timestamp)
     }

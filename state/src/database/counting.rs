@@ -9,6 +9,8 @@ pub(crate) struct CountingDatabase {
     pub(crate) rows: MemoryDatabase,
     pub(crate) reads: Cell<usize>,
     pub(crate) pages: Cell<usize>,
+    /// How many tombstones each page claims to have stepped over.
+    pub(crate) tombstones_per_page: u64,
 }
 
 impl CountingDatabase {
@@ -17,6 +19,7 @@ impl CountingDatabase {
             rows: MemoryDatabase::new(1),
             reads: Cell::new(0),
             pages: Cell::new(0),
+            tombstones_per_page: 0,
         }
     }
 }
@@ -29,6 +32,9 @@ impl Database for CountingDatabase {
     fn page(&self, family: usize, range: KeyRange<'_>, reverse: bool, max_rows: usize) -> Result<Vec<RawRow>> {
         self.pages.set(self.pages.get() + 1);
         self.rows.page(family, range, reverse, max_rows)
+    }
+    fn skipped_tombstones(&self) -> u64 {
+        self.pages.get() as u64 * self.tombstones_per_page
     }
     fn approximate_count(&self, family: usize) -> Result<u64> {
         self.rows.approximate_count(family)

@@ -105,6 +105,10 @@ pub(crate) trait Database: Send {
     ) -> Result<Vec<RawRow>> {
         self.page(family, range, false, max_rows)
     }
+    /// Returns how many tombstones the scans of this thread have stepped over so far.
+    fn skipped_tombstones(&self) -> u64 {
+        0
+    }
     /// Frees the in-memory index built by a scan, which every write would otherwise update.
     fn drop_scan_index(&mut self, _family: usize) {}
     fn approximate_count(&self, family: usize) -> Result<u64>;
@@ -159,6 +163,17 @@ pub(crate) fn write_rows(batch: &mut dyn BatchWriter, family: usize, rows: Sorte
         write_row(batch, family, key, &[], value);
         Ok(())
     })
+}
+
+/// The rows of a scan's first page. Most ranges are short, and the size of their rows is not known yet.
+pub const FIRST_PAGE_ROWS: usize = 16;
+const MAX_PAGE_ROWS: usize = 1_024;
+const MAX_PAGE_BYTES: usize = 512 << 10;
+
+/// Returns how many rows a scan reads after a page of at most `rows` rows, whose values had these sizes.
+pub fn next_page_rows(rows: usize, sizes: impl Iterator<Item = usize>) -> usize {
+    let fitting = MAX_PAGE_BYTES / sizes.max().unwrap_or(0).max(1);
+    (rows * 4).min(fitting).clamp(1, MAX_PAGE_ROWS)
 }
 
 /// Returns whether the range is valid. `BTreeMap::range` panics on inverted bounds.

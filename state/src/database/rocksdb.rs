@@ -27,8 +27,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use rocksdb::{
-    ColumnFamily, ColumnFamilyDescriptor, DB, ErrorKind, IngestExternalFileOptions, IteratorMode, Options, ReadOptions,
-    SstFileWriter, WriteBatch,
+    ColumnFamily, ColumnFamilyDescriptor, DB, ErrorKind, IngestExternalFileOptions, IteratorMode, Options, PerfContext,
+    PerfMetric, ReadOptions, SstFileWriter, WriteBatch,
 };
 
 use self::blocks::IndexShare;
@@ -429,6 +429,10 @@ impl Database for RocksDatabase {
         rows.take(max_rows)
             .map(|row| row.map_err(|error| self.error(&error)))
             .collect()
+    }
+
+    fn skipped_tombstones(&self) -> u64 {
+        PerfContext::default().metric(PerfMetric::InternalDeleteSkippedCount)
     }
 
     fn approximate_count(&self, family: usize) -> Result<u64> {

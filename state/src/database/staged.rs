@@ -285,6 +285,10 @@ impl Database for StagedCommit {
         })
     }
 
+    fn skipped_tombstones(&self) -> u64 {
+        self.base.skipped_tombstones()
+    }
+
     fn approximate_count(&self, family: usize) -> Result<u64> {
         self.base.approximate_count(family)
     }

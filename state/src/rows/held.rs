@@ -75,10 +75,6 @@ pub(crate) trait HeldRows {
     }
     /// Records that the database has no rows from this segment onwards.
     fn set_unstored_from(&mut self, _segment: i64) {}
-    /// Returns whether the rows of all keys can be read in time order (`table/by_time.rs`).
-    fn has_time_index(&self) -> bool {
-        false
-    }
     /// Adds the dirty rows to `batch`. They stay dirty until `committed` is called. Keys below `expired` have expired.
     fn write(&mut self, batch: &mut dyn BatchWriter, expired: Option<&[u8]>);
     /// Called after the database has applied the dirty rows. Drops the rows whose key is below `expired`.

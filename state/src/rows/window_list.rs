@@ -49,6 +49,12 @@ impl WindowList {
         self.rows.push(Row { times, timestamp, end });
     }
 
+    /// Returns the number of rows.
+    #[expect(clippy::len_without_is_empty, reason = "no caller needs it")]
+    pub fn len(&self) -> usize {
+        self.rows.len()
+    }
+
     /// Iterates over all rows.
     pub fn rows(&self) -> impl Iterator<Item = ListedRow<'_>> {
         let mut from = 0;

@@ -6,7 +6,7 @@ use std::rc::Rc;
 use crate::database::{BatchWriter, Checkpoint, Database, KeyRange};
 use crate::format::keys::Suffix;
 use crate::format::suffix_bytes;
-use crate::rows::append_only::AppendOnlyRows;
+use crate::rows::append_only::{AppendOnlyRows, HotKey};
 use crate::rows::held::{HeldRows, KeyInSegment};
 use crate::rows::row_headers::{split_headers, take_headers};
 use crate::rows::row_list::RowList;
@@ -293,11 +293,6 @@ impl Core {
             .map_or(Ok(()), |index| index.update(self, key, value, timestamp))
     }
 
-    /// Returns whether the windows of all keys can be read in time order. This is not the timer or TTL index `by_time`.
-    pub(crate) fn has_time_index(&self) -> bool {
-        rows!(self, |rows| HeldRows::has_time_index(rows))
-    }
-
     pub(crate) fn is_dirty(&self) -> bool {
         rows!(self, |rows| HeldRows::is_dirty(rows))
     }
@@ -431,6 +426,23 @@ impl Core {
         ));
         self.key_buffer.set(buffer);
         found
+    }
+
+    /// In an append-only store, starts to read a key that has too many rows for `rows_of_key`.
+    pub(crate) fn hot_key(&self, key: (i64, &[u8]), times: &Times) -> Result<Option<HotKey>> {
+        let SpecializedRows::AppendOnly(rows) = &self.specialized else {
+            return Ok(None);
+        };
+        (self.database).with(self.index, |database| {
+            rows.borrow_mut().hot_key(database, key, times).map(Some)
+        })
+    }
+
+    pub(crate) fn page_of_hot_key(&self, key: &mut HotKey, max_rows: usize) -> Result<Vec<ScannedRow>> {
+        let SpecializedRows::AppendOnly(rows) = &self.specialized else {
+            return Ok(Vec::new());
+        };
+        (self.database).with(self.index, |database| key.page(database, &rows.borrow(), max_rows))
     }
 
     /// Passes the rows of one key in one segment to `f`; see [`HeldRows::visit_rows_of_key`].

@@ -3,7 +3,9 @@ use std::{ops::Bound, rc::Rc};
 
 use crate::{
     Headers, RecordContext, Result, RowList, StoreIndex, StoreKind, UpdateContext,
+    database::{FIRST_PAGE_ROWS, next_page_rows},
     format::keys::hash_of,
+    rows::append_only::HotKey,
     rows::table::{DecodedSize, ScannedRow},
     stores::core::{CacheFlushTarget, CachedUpdate, Core, Refresh},
 };
@@ -281,6 +283,8 @@ pub(crate) struct Scan {
     page: std::vec::IntoIter<ScannedRow>,
     page_rows: usize,
     done: bool,
+    /// Supplies the pages instead of the range.
+    hot_key: Option<Box<HotKey>>,
 }
 
 impl Scan {
@@ -291,8 +295,16 @@ impl Scan {
             hi,
             reverse,
             page: Vec::new().into_iter(),
-            page_rows: 16,
+            page_rows: FIRST_PAGE_ROWS,
             done: false,
+            hot_key: None,
+        }
+    }
+
+    pub(crate) fn of_hot_key(core: Rc<Core>, rows: HotKey) -> Self {
+        Self {
+            hot_key: Some(Box::new(rows)),
+            ..Self::new(core, Bound::Unbounded, Bound::Unbounded, false)
         }
     }
 
@@ -317,7 +329,11 @@ impl Iterator for Scan {
             return None;
         }
         let range = (self.lo.as_ref().map(|key| &**key), self.hi.as_ref().map(|key| &**key));
-        let rows = match self.core.page(range, self.reverse, self.page_rows) {
+        let rows = match &mut self.hot_key {
+            Some(key) => self.core.page_of_hot_key(key, self.page_rows),
+            None => self.core.page(range, self.reverse, self.page_rows),
+        };
+        let rows = match rows {
             Ok(rows) => rows,
             Err(error) => {
                 self.done = true;
@@ -334,7 +350,7 @@ impl Iterator for Scan {
         } else {
             self.lo = passed;
         }
-        self.page_rows = (self.page_rows * 4).min(1_024);
+        self.page_rows = next_page_rows(self.page_rows, rows.iter().map(|row| row.value.len()));
         self.page = rows.into_iter();
         self.page.next().map(Ok)
     }

@@ -6,6 +6,7 @@
 //! Stream-stream joins append their rows to a log in arrival order, because most expire before they are needed in key
 //! order. Rows are indexed by key on disk only if they exceed the memory budget or are needed after eviction.
 pub(crate) mod changelog_format;
+pub(crate) mod closed;
 pub(crate) mod core;
 pub(crate) mod key_value;
 pub(crate) mod live_rows;

@@ -7,6 +7,7 @@ use std::collections::VecDeque;
 use std::ops::Bound;
 use std::rc::Rc;
 
+use crate::database::next_page_rows;
 use crate::rows::table::ScannedRow;
 use crate::stores::core::Core;
 use crate::stores::suppress::{BufferValue, Values, encode};
@@ -134,7 +135,7 @@ impl RecordBuffer {
             }
             if page.is_empty() {
                 page.extend(self.page(earliest, page_rows)?);
-                page_rows = (page_rows * 4).min(512);
+                page_rows = next_page_rows(page_rows, page.iter().map(|row: &ScannedRow| row.value.len()));
             }
             let Some(first) = page.front() else {
                 self.set_earliest(i64::MAX);

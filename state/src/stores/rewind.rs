@@ -5,13 +5,13 @@
 //! that does not know the marker just deletes a row that does not exist.
 use std::ops::Bound;
 
+use crate::database::{FIRST_PAGE_ROWS, next_page_rows};
 use crate::format::{PREFIX_BYTES, is_append_only, suffix_bytes};
 use crate::rows::segments::Segments;
 use crate::stores::core::Core;
 use crate::{ChangelogRecord, Headers, Result};
 
 const MARKER: &[u8] = b"\xff\0millstream-rewind\0";
-const PAGE_ROWS: usize = 1_024;
 
 pub(crate) fn is_marker(record: &ChangelogRecord<'_>) -> bool {
     record.value.is_none() && record.key.starts_with(MARKER)
@@ -25,8 +25,10 @@ pub(crate) fn rewind(core: &Core, limit: i64, to: i64) -> Result<()> {
     };
     let (mut newest, mut future) = (to, Vec::new());
     let mut from = Bound::Included(segments.id(to).to_be_bytes().to_vec());
+    let mut page_rows = FIRST_PAGE_ROWS;
     loop {
-        let page = core.page((from.as_ref().map(Vec::as_slice), Bound::Unbounded), false, PAGE_ROWS)?;
+        let page = core.page((from.as_ref().map(Vec::as_slice), Bound::Unbounded), false, page_rows)?;
+        page_rows = next_page_rows(page_rows, page.iter().map(|row| row.value.len()));
         let Some(last) = page.last() else { break };
         from = Bound::Excluded(last.key.to_vec());
         for row in page {

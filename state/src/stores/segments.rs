@@ -7,7 +7,7 @@ use std::ops::Bound;
 use crate::format::PREFIX_BYTES;
 use crate::format::keys::Suffix;
 use crate::rows::segments::Segments;
-use crate::rows::table::{RowVisitor, ScannedRow};
+use crate::rows::table::RowVisitor;
 use crate::stores::core::{CacheFlushTarget, Core, FlushTo, Refresh};
 use crate::{RecordContext, Result, StoreBackend};
 
@@ -88,31 +88,6 @@ impl Segments {
             }
         }
         Ok(true)
-    }
-
-    /// Returns the rows of all keys in `from..=to`, in time order. Rows before `visible_from` count as expired. Later
-    /// calls must request later times. Returns `None` if the caller must use a range scan, because the store has no
-    /// time index or the record cache has rows of expired segments.
-    pub(crate) fn by_time(
-        &self,
-        core: &Core,
-        (from, to): (i64, i64),
-        visible_from: i64,
-    ) -> Result<Option<Vec<ScannedRow>>> {
-        if !core.has_time_index() || core.is_cached() && !core.table.borrow().lingering_segments().is_empty() {
-            return Ok(None);
-        }
-        let mut found = Vec::new();
-        for segment in self.ids_to_scan(core, from, to, visible_from) {
-            core.read(|database, table| table.rows_by_time(database, segment, (from, to), &mut found))?;
-        }
-        let (visible_to, cached) = (core.max_timestamp_ms(), core.is_cached());
-        found.retain(|row| {
-            let time = self.time_of(row.key.get(PREFIX_BYTES..).unwrap_or_default());
-            let alive = time.is_some_and(|time| (cached || time <= visible_to) && time >= visible_from);
-            alive || core.is_in_cache(&row.key)
-        });
-        Ok(Some(found))
     }
 
     /// Returns the time at which a scan should start. If the range spans more than `MAX_SCANNED_SEGMENTS`, as it can

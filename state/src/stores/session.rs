@@ -1,14 +1,14 @@
 //! The session store.
-use std::ops::RangeInclusive;
 use std::rc::Rc;
 
-use crate::format::{PREFIX_BYTES, suffix_bytes};
+use crate::format::PREFIX_BYTES;
 use crate::rows::held::HeldRows;
 use crate::rows::segments::Segments;
-use crate::rows::table::ScannedRow;
+use crate::rows::table::Ties;
 use crate::rows::window_list::WindowList;
+use crate::stores::closed::ClosedScan;
 use crate::stores::core::{CachedUpdate, Core};
-use crate::stores::window::{Keys, SegmentScans, segmented_store_methods, split_row_key};
+use crate::stores::window::{Keys, SegmentScans, segmented_store_methods};
 use crate::{Headers, LoggedHeaders, Result, StoreBackend, UpdateContext};
 
 /// A session row.
@@ -54,7 +54,20 @@ impl SessionStore {
         let readable = self.segments.readable_from(self.core.max_timestamp_ms());
         let keys = Keys::between(lo, hi);
         let by_end = self.core.spec.backend == StoreBackend::InMemory;
-        let rows = self.rows(keys, (earliest_end, i64::MAX), readable, latest_start, reverse);
+        let earliest_end = earliest_end.max(0);
+        let rows = SessionRows {
+            scans: SegmentScans::new(
+                &self.core,
+                self.segments,
+                keys,
+                (earliest_end, i64::MAX),
+                readable,
+                reverse,
+            ),
+            earliest_end,
+            latest_start,
+            sorted: None,
+        };
         if by_end { rows.by_end(reverse) } else { rows }
     }
 
@@ -91,51 +104,15 @@ impl SessionStore {
 
     /// Returns the sessions that end in `earliest_end..=latest_end`, for an operator that emits sessions when they
     /// close. That operator may run late, so the result includes expired sessions whose segment has not been dropped
-    /// yet. The operator's next call continues from `latest_end`. The first read of a segment scans it; later reads
-    /// cost only as much as their result. Sessions are ordered by end. As in Kafka Streams, a persistent store breaks
-    /// ties by start, and an in-memory store by key.
-    ///
-    /// # Errors
-    /// Fails if the database cannot be read.
-    pub fn find_kept(self: &Rc<Self>, earliest_end: i64, latest_end: i64) -> Result<Vec<SessionRow>> {
-        let mut rows = self.read_kept_sessions(earliest_end, latest_end)?;
-        match self.core.spec.backend {
-            StoreBackend::InMemory => rows.sort_by(|a, b| (a.end, &a.key, a.start).cmp(&(b.end, &b.key, b.start))),
-            StoreBackend::Persistent => rows.sort_by(|a, b| (a.end, a.start, &a.key).cmp(&(b.end, b.start, &b.key))),
-        }
-        Ok(rows)
-    }
-
-    fn read_kept_sessions(self: &Rc<Self>, earliest_end: i64, latest_end: i64) -> Result<Vec<SessionRow>> {
+    /// yet. Sessions are ordered by end. As in Kafka Streams, a persistent store breaks ties by start, and an in-memory
+    /// store by key.
+    pub fn find_kept(&self, earliest_end: i64, latest_end: i64) -> ClosedScan {
+        let ties = match self.core.spec.backend {
+            StoreBackend::InMemory => Ties::ByKey,
+            StoreBackend::Persistent => Ties::ByStart,
+        };
         let kept = self.kept_from(self.core.max_timestamp_ms());
-        let ends = (earliest_end.max(0), latest_end);
-        let Some(found) = self.segments.by_time(&self.core, ends, kept)? else {
-            return self
-                .rows(Keys { lo: None, hi: None }, ends, kept, i64::MAX, false)
-                .collect();
-        };
-        let row = |found: ScannedRow| {
-            let (key, [end, start]) = split_row_key(&found.key, suffix_bytes(&self.core.spec.kind))?;
-            let row = self.core.value_and_headers(found.value);
-            Some(row.map(|(value, headers)| SessionRow {
-                key: key.into(),
-                start,
-                end,
-                value,
-                headers,
-            }))
-        };
-        found.into_iter().filter_map(row).collect()
-    }
-
-    fn rows(&self, keys: Keys, ends: (i64, i64), visible_from: i64, latest_start: i64, reverse: bool) -> SessionRows {
-        let ends = (ends.0.max(0), ends.1);
-        SessionRows {
-            scans: SegmentScans::new(&self.core, self.segments, keys, ends, visible_from, reverse),
-            ends: ends.0..=ends.1,
-            latest_start,
-            sorted: None,
-        }
+        ClosedScan::new(&self.core, self.segments, ties, (earliest_end, latest_end), kept)
     }
 
     /// Replaces `value` with the session's aggregate. Returns `false` if there is no such session.
@@ -246,7 +223,7 @@ impl SessionStore {
 /// Sessions of a range read.
 pub struct SessionRows {
     scans: SegmentScans,
-    ends: RangeInclusive<i64>,
+    earliest_end: i64,
     latest_start: i64,
     /// All rows, if the result order differs from the scan order.
     sorted: Option<std::vec::IntoIter<Result<SessionRow>>>,
@@ -272,7 +249,7 @@ impl SessionRows {
                 Ok(row) => row,
                 Err(error) => return Some(Err(error)),
             };
-            if self.ends.contains(&end) && start <= self.latest_start {
+            if end >= self.earliest_end && start <= self.latest_start {
                 let row = self.scans.core.value_and_headers(found.value);
                 return Some(row.map(|(value, headers)| SessionRow {
                     key,

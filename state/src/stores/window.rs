@@ -7,8 +7,9 @@ use std::rc::Rc;
 use crate::format::keys::{Suffix, hash_of};
 use crate::format::{PREFIX_BYTES, suffix_bytes};
 use crate::rows::segments::Segments;
-use crate::rows::table::ScannedRow;
+use crate::rows::table::{ScannedRow, Ties};
 use crate::rows::window_list::WindowList;
+use crate::stores::closed::ClosedScan;
 use crate::stores::core::{CachedUpdate, Core};
 use crate::stores::key_value::Scan;
 use crate::{Headers, Rekeying, Result, StoreBackend, StoreKind, UpdateContext};
@@ -321,6 +322,33 @@ impl WindowStore {
         self.read_into(key, (from, to), false, list, &mut |_| false)
     }
 
+    /// Like `fetch_into`, for a key with any number of windows. The list may get only some of them, or none, and the
+    /// result supplies the others.
+    ///
+    /// # Errors
+    /// Fails if the database cannot be read.
+    pub fn fetch_first_into(
+        self: &Rc<Self>,
+        key: &[u8],
+        from: i64,
+        to: i64,
+        list: &mut WindowList,
+    ) -> Result<MoreWindows> {
+        list.clear();
+        let add = &mut |times: [i64; 2], value: &[u8], timestamp| {
+            list.push(times, value, timestamp);
+            true
+        };
+        if self
+            .segments
+            .visit_rows(&self.core, key, (from.max(0), to), false, add)?
+        {
+            return Ok(MoreWindows(None));
+        }
+        list.clear();
+        Ok(MoreWindows(Some(Box::new(self.fetch(key, from, to, false)))))
+    }
+
     /// Like `fetch_into`, newest first, stopping at the first window for which `is_last` is true.
     ///
     /// # Errors
@@ -375,29 +403,11 @@ impl WindowStore {
         self.rows(Keys::between(lo, hi), from, to, reverse)
     }
 
-    /// Returns the windows of all keys with `from <= start <= to`, ordered by key or by start. This is for an operator
-    /// that emits windows when they close, and whose next call continues from `to`. The first read of a segment scans
-    /// that segment. Later reads cost only as much as their result.
-    ///
-    /// # Errors
-    /// Fails if the database cannot be read.
-    pub fn fetch_closed(self: &Rc<Self>, from: i64, to: i64) -> Result<Vec<WindowRow>> {
+    /// Returns the windows of all keys with `from <= start <= to`, ordered by start and key. This is for an operator that
+    /// emits windows when they close, and whose store retains no duplicates.
+    pub fn fetch_closed(&self, from: i64, to: i64) -> ClosedScan {
         let readable = self.segments.readable_from(self.core.max_timestamp_ms());
-        let Some(found) = self.segments.by_time(&self.core, (from.max(0), to), readable)? else {
-            return self.fetch_range(None, None, from, to, false).collect();
-        };
-        let row = |found: ScannedRow| {
-            let (key, [start, _]) = split_row_key(&found.key, suffix_bytes(&self.core.spec.kind))?;
-            let row = self.core.value_and_headers(found.value);
-            Some(row.map(|(value, headers)| WindowRow {
-                key: key.into(),
-                start,
-                value,
-                timestamp: found.timestamp,
-                headers,
-            }))
-        };
-        found.into_iter().filter_map(row).collect()
+        ClosedScan::new(&self.core, self.segments, Ties::ByKey, (from, to), readable)
     }
 
     /// All windows that can be read.
@@ -515,7 +525,13 @@ impl SegmentScans {
         let times = (Suffix::from_time(self.times.0), Suffix::to_time(self.times.1));
         let end = Suffix::to_time(self.segments.last_time(segment));
         let rows = self.core.rows_of_key((segment, key), &times, end, self.reverse)?;
-        Ok(rows.map(|rows| Scan::of(Rc::clone(&self.core), rows)))
+        Ok(match rows {
+            Some(rows) => Some(Scan::of(Rc::clone(&self.core), rows)),
+            None if self.reverse => None,
+            None => {
+                (self.core.hot_key((segment, key), &times)?).map(|rows| Scan::of_hot_key(Rc::clone(&self.core), rows))
+            }
+        })
     }
 
     fn open(&self, segment: i64) -> Scan {
@@ -632,6 +648,19 @@ impl WindowRows {
         self
     }
 
+    fn next_into(&mut self, list: &mut WindowList) -> Result<bool> {
+        const LIST_BYTES: usize = 256 << 10;
+        list.clear();
+        let mut bytes = 0;
+        while bytes < LIST_BYTES
+            && let Some(row) = self.next().transpose()?
+        {
+            bytes += size_of::<WindowRow>() + row.value.len();
+            list.push([row.start, 0], &row.value, row.timestamp);
+        }
+        Ok(bytes > 0)
+    }
+
     fn advance(&mut self) -> Option<Result<WindowRow>> {
         loop {
             let (key, [start, _], found) = match self.scans.next()? {
@@ -661,5 +690,25 @@ impl Iterator for WindowRows {
             return sorted.next();
         }
         self.advance()
+    }
+}
+
+/// The windows that [`WindowStore::fetch_first_into`] has not read yet.
+#[derive(Debug)]
+pub struct MoreWindows(Option<Box<WindowRows>>);
+
+impl MoreWindows {
+    /// Whether the first list has all windows.
+    pub fn is_none(&self) -> bool {
+        self.0.is_none()
+    }
+
+    /// Replaces the list's contents with the next windows. Returns `false` if there are no more.
+    ///
+    /// # Errors
+    /// Fails if the database cannot be read.
+    #[inline]
+    pub fn next_into(&mut self, list: &mut WindowList) -> Result<bool> {
+        self.0.as_mut().map_or(Ok(false), |rows| rows.next_into(list))
     }
 }

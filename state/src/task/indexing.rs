@@ -6,14 +6,12 @@
 //! between the write of the index and the write of the store.
 use std::ops::Bound;
 
-use crate::database::{Checkpoint, Database};
+use crate::database::{Checkpoint, Database, FIRST_PAGE_ROWS, next_page_rows};
 use crate::format::{leading_time, row_time};
 use crate::stores::score_index::entry_of;
 use crate::stores::time_index::{NOT_STORED, write_entry};
 use crate::task::load::{BulkLoad, NewestRows};
 use crate::{Result, StoreKind, StoreSpec};
-
-const PAGE_ROWS: usize = 1_024;
 
 /// Returns a pair of positions in `specs` for each index: `(store, index)`.
 pub(super) fn index_pairs(specs: &[StoreSpec]) -> Vec<(usize, usize)> {
@@ -79,11 +77,13 @@ impl<'a> IndexWriter<'a> {
             self.database.wipe(self.index)?;
         }
         let mut last_key: Option<Box<[u8]>> = None;
+        let mut page_rows = FIRST_PAGE_ROWS;
         loop {
             let lo = last_key.as_deref().map_or(Bound::Unbounded, Bound::Excluded);
             let mut rows = self
                 .database
-                .page(self.store, (lo, Bound::Unbounded), false, PAGE_ROWS)?;
+                .page(self.store, (lo, Bound::Unbounded), false, page_rows)?;
+            page_rows = next_page_rows(page_rows, rows.iter().map(|(_, row)| row.len()));
             rows.iter().try_for_each(|(key, row)| self.push(key, row, true))?;
             let Some((last, _)) = rows.pop() else { break };
             last_key = Some(last);

@@ -2,7 +2,7 @@
 use std::rc::Rc;
 
 use millstream_state::{
-    StateEngine, StateError,
+    StateEngine, StateError, StoreKind,
     internal::{StoreIndex, TaskOptions, TaskState, WindowList, WindowStore},
 };
 
@@ -61,6 +61,57 @@ fn key_read_matches_scan_across_commits_aborts_and_restarts() -> Result<(), Stat
             }
         }
         assert!(rows > 5_000, "only {rows} rows were compared");
+    }
+    Ok(())
+}
+
+/// The rows arrive out of order, so the chunks of different commits overlap. Other keys start with the same bytes.
+#[test]
+fn a_hot_key_is_read_in_order_and_in_pages() -> Result<(), StateError> {
+    let mut spec = windows(true);
+    if let StoreKind::Window {
+        retention_ms,
+        segment_interval_ms,
+        ..
+    } = &mut spec.kind
+    {
+        (*retention_ms, *segment_interval_ms) = (100_000, 6_400);
+    }
+    let database = StateEngine::in_memory().open_task("0_0", &[spec])?;
+    let state = TaskState::with(database, Changelog::new(), TaskOptions::default());
+    let store = state.window("windows").ok_or(StateError::Closed)?;
+    let (mut model, mut rng, mut list) = (Vec::<Row>::new(), Rng(5), WindowList::default());
+    for n in 0..20_000_i64 {
+        let (time, value) = (
+            n / 2 + rng.below(300).cast_signed(),
+            n.to_be_bytes().repeat(1 + n as usize % 60),
+        );
+        let key = if n % 9 == 0 {
+            [&b"a"[..], &time.to_be_bytes()].concat()
+        } else {
+            b"a".to_vec()
+        };
+        store.put(&key, Some(&value), time, time, &context(time))?;
+        model.extend((key == b"a").then_some((time, value)));
+        if n % 150 == 0 {
+            state.commit(&[(StoreIndex(0), n)])?;
+        }
+        if n % 3_333 == 0 {
+            model.sort_by_key(|(time, _)| *time);
+            let (from, to) = (rng.below(500).cast_signed(), time - rng.below(500).cast_signed());
+            let mut expected = model.iter().filter(|(time, _)| (from..=to).contains(time));
+            let mut more = store.fetch_first_into(b"a", from, to, &mut list)?;
+            assert!(n < 15_000 || !more.is_none(), "a list must not have megabytes");
+            loop {
+                for (time, value) in list.iter() {
+                    assert_eq!(expected.next(), Some(&(time, value.to_vec())));
+                }
+                if !more.next_into(&mut list)? {
+                    break;
+                }
+            }
+            assert_eq!(expected.next(), None);
+        }
     }
     Ok(())
 }

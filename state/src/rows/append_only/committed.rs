@@ -8,13 +8,14 @@ use super::chunk::{self, ChunkFormat};
 use super::log::{self, LOG_PREFIX};
 use super::row_key;
 use super::time_and_sequence::{SUFFIX_BYTES, TimeAndSequence};
-use crate::database::{Database, KeyRange, RawRow, is_valid_range};
+use crate::database::{Database, FIRST_PAGE_ROWS, KeyRange, RawRow, is_valid_range, next_page_rows};
 use crate::format::small_bytes::Value;
 use crate::rows::merge::DatabasePage;
 use crate::{Result, StateError, StoreSpec};
 
-/// A lookup by key prefix reads at most this many database rows. If it reaches the limit, the caller must scan instead.
+/// A lookup by key prefix reads about this many database rows or bytes at most. Beyond that, the caller must scan instead.
 const MAX_ROWS_PER_PREFIX: usize = 1_024;
+pub(super) const MAX_BYTES_PER_PREFIX: usize = 1 << 20;
 /// The assumed number of rows per chunk. A page of `n` rows reads `n / ROWS_PER_CHUNK` database rows.
 const ROWS_PER_CHUNK: usize = 8;
 const PIECES_PER_READ: usize = 16;
@@ -22,6 +23,21 @@ const PIECES_PER_READ: usize = 16;
 /// Receives the number of a run and one piece of that run. Returns `None` if the piece is malformed.
 type PieceVisitor<'a> = &'a mut dyn FnMut(u64, &[u8]) -> Option<()>;
 
+/// The progress of a read of the database rows of one segment and record key.
+pub(super) struct PrefixPages {
+    /// The lowest key that has not been read, or `None` after the last page.
+    from: Option<Vec<u8>>,
+    to: Vec<u8>,
+    rows: usize,
+}
+
+impl PrefixPages {
+    pub(super) fn is_done(&self) -> bool {
+        self.from.is_none()
+    }
+}
+
+#[derive(Clone)]
 pub(super) struct CommittedRows {
     family: usize,
     store: Arc<str>,
@@ -46,31 +62,59 @@ impl CommittedRows {
     }
 
     /// Returns the rows that have this prefix (segment and record key) and a suffix in `from..=to`, in order. Some rows
-    /// after `to` may be included. Returns `None` if the read reaches `MAX_ROWS_PER_PREFIX`.
+    /// after `to` may be included. Returns `None` if there are too many.
     pub(super) fn rows_with_prefix(
         &self,
         database: &dyn Database,
         prefix: &[u8],
         (from, to): (TimeAndSequence, TimeAndSequence),
     ) -> Result<Option<Vec<(TimeAndSequence, Value)>>> {
-        let (lo, hi) = (row_key(prefix, from), row_key(prefix, self.chunks.max_chunk_suffix(to)));
-        let range = (Bound::Included(&lo[..]), Bound::Included(&hi[..]));
-        let page = database.page_with_prefix(self.family, (prefix, SUFFIX_BYTES), range, MAX_ROWS_PER_PREFIX)?;
-        if page.len() >= MAX_ROWS_PER_PREFIX {
-            return Ok(None);
-        }
-        let mut rows = Vec::with_capacity(page.len());
-        let add = &mut |suffix: TimeAndSequence, value: &[u8]| {
-            if suffix >= from {
-                rows.push((suffix, value.into()));
+        let (mut pages, mut rows) = (self.pages_of(prefix, (from, to)), Vec::new());
+        let (mut count, mut bytes) = (0, 0);
+        while !pages.is_done() {
+            if count >= MAX_ROWS_PER_PREFIX || bytes >= MAX_BYTES_PER_PREFIX {
+                return Ok(None);
             }
-        };
-        // The range may also contain rows of longer record keys that start with the same bytes. Skip them.
-        for (key, value) in page.iter().filter(|(key, _)| key.len() == lo.len()) {
-            chunk::unpack(key, value, add).ok_or_else(|| self.malformed())?;
+            for (key, value) in self.next_page(database, prefix, &mut pages)? {
+                (count, bytes) = (count + 1, bytes + value.len());
+                let add = &mut |suffix: TimeAndSequence, value: &[u8]| {
+                    rows.extend((suffix >= from).then(|| (suffix, value.into())));
+                };
+                chunk::unpack(&key, &value, add).ok_or_else(|| self.malformed())?;
+            }
         }
         rows.sort_unstable_by_key(|(suffix, _)| *suffix);
         Ok(Some(rows))
+    }
+
+    /// Starts a read of the single rows and chunks that may have rows with this prefix and a suffix in `from..=to`.
+    pub(super) fn pages_of(&self, prefix: &[u8], (from, to): (TimeAndSequence, TimeAndSequence)) -> PrefixPages {
+        PrefixPages {
+            from: Some(row_key(prefix, from)),
+            to: row_key(prefix, self.chunks.max_chunk_suffix(to)),
+            rows: FIRST_PAGE_ROWS,
+        }
+    }
+
+    /// Returns the next single rows and chunks. A page before the last can be empty too.
+    pub(super) fn next_page(
+        &self,
+        database: &dyn Database,
+        prefix: &[u8],
+        pages: &mut PrefixPages,
+    ) -> Result<Vec<RawRow>> {
+        let Some(from) = pages.from.take() else {
+            return Ok(Vec::new());
+        };
+        let range = (Bound::Included(&from[..]), Bound::Included(&pages.to[..]));
+        let mut page = database.page_with_prefix(self.family, (prefix, SUFFIX_BYTES), range, pages.rows)?;
+        if let Some((last, _)) = page.last().filter(|_| page.len() >= pages.rows) {
+            pages.from = Some([last, &[0][..]].concat());
+            pages.rows = next_page_rows(pages.rows, page.iter().map(|(_, value)| value.len()));
+        }
+        // The range may also contain rows of longer record keys that start with the same bytes.
+        page.retain(|(key, _)| key.len() == pages.to.len());
+        Ok(page)
     }
 
     /// Returns the first rows of a range, in order or in reverse.
@@ -163,7 +207,7 @@ impl CommittedRows {
         chunk::unpack(&key, &value, add).ok_or_else(|| self.malformed())
     }
 
-    fn malformed(&self) -> StateError {
+    pub(super) fn malformed(&self) -> StateError {
         StateError::malformed_row(&self.store)
     }
 }

@@ -12,6 +12,7 @@ mod chunk;
 mod committed;
 mod committing;
 mod evicted;
+mod hot_key;
 mod log;
 mod reading;
 mod run;
@@ -23,10 +24,11 @@ use std::ops::Bound;
 use self::arrivals::Arrivals;
 use self::committed::CommittedRows;
 use self::evicted::EvictedRows;
+pub(crate) use self::hot_key::HotKey;
 use self::log::Row;
 use self::run::Run;
 use self::time_and_sequence::{SUFFIX_BYTES, TimeAndSequence};
-use crate::database::{BatchWriter, Database, KeyRange, RawRow};
+use crate::database::{BatchWriter, Database, FIRST_PAGE_ROWS, KeyRange, RawRow, next_page_rows};
 use crate::format::PREFIX_BYTES;
 use crate::format::keys::split;
 use crate::format::small_bytes::{Key, Value};
@@ -39,8 +41,6 @@ use crate::{Result, StoreSpec};
 const RUNS_IN_MEMORY: usize = 8;
 /// Bounds for the size at which a run is closed.
 const RUN_BYTES: std::ops::RangeInclusive<usize> = 4 << 10..=16 << 20;
-/// The page size for loading database rows into memory.
-const PAGE_ROWS: usize = 1_024;
 
 pub(crate) struct AppendOnlyRows {
     committed: CommittedRows,
@@ -135,9 +135,11 @@ impl AppendOnlyRows {
         let mut cache_run = Run::new(0, Arrivals::default());
         cache_run.is_cache_only = true;
         let mut room = (self.clean_budget_bytes / 2).min(*RUN_BYTES.end());
+        let mut page_rows = FIRST_PAGE_ROWS;
         loop {
             let range = (from.as_ref().map(Vec::as_slice), Bound::Unbounded);
-            let page = self.committed.page(database, range, false, PAGE_ROWS)?;
+            let page = self.committed.page(database, range, false, page_rows)?;
+            page_rows = next_page_rows(page_rows, page.rows.iter().map(|(_, value)| value.len()));
             for (key, value) in &page.rows {
                 let Some((_, key, suffix)) = split_row_key(key) else {
                     continue;

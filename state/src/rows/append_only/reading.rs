@@ -5,9 +5,10 @@ use std::collections::BTreeMap;
 use std::ops::Bound;
 
 use super::arrivals::{Arrivals, FoundRows};
+use super::committed::MAX_BYTES_PER_PREFIX;
 use super::log::Row;
 use super::time_and_sequence::TimeAndSequence;
-use super::{AppendOnlyRows, row_key, split_row_key};
+use super::{AppendOnlyRows, HotKey, row_key, split_row_key};
 use crate::Result;
 use crate::database::{Database, KeyRange};
 use crate::format::keys::hash_of;
@@ -89,17 +90,12 @@ impl AppendOnlyRows {
         &mut self,
         database: &dyn Database,
         (segment, key): (i64, &[u8]),
-        (lo, hi): &Times,
+        times: &Times,
         reverse: bool,
         f: &mut dyn FnMut(TimeAndSequence, &[u8]) -> bool,
     ) -> Result<bool> {
         self.open(database)?;
-        let segments = self.segments();
-        let [first, last] = [segments.first_time(segment), segments.last_time(segment)].map(i64::cast_unsigned);
-        let (lo, hi) = (
-            TimeAndSequence::from(*lo).max(TimeAndSequence::new(first, 0)),
-            TimeAndSequence::from(*hi).min(TimeAndSequence::last_at_time(last)),
-        );
+        let (lo, hi) = self.within(segment, times);
         if lo > hi {
             return Ok(true);
         }
@@ -126,6 +122,12 @@ impl AppendOnlyRows {
                 rows.find((key, hash), (lo, hi), &mut found);
             }
         }
+        if found.len() > 1
+            && !reverse
+            && found.iter().map(|(_, value)| value.len()).sum::<usize>() > MAX_BYTES_PER_PREFIX
+        {
+            return Ok(false);
+        }
         let stored = stored.iter().rev().filter(|(suffix, _)| *suffix <= hi);
         found.extend(stored.map(|(suffix, value)| (*suffix, &**value)));
         found.reverse();
@@ -137,6 +139,30 @@ impl AppendOnlyRows {
             found.iter().all(&mut f)
         };
         Ok(true)
+    }
+
+    /// Starts to read a key's rows in a segment and time range, however many there are.
+    pub(crate) fn hot_key(
+        &mut self,
+        database: &dyn Database,
+        (segment, key): (i64, &[u8]),
+        times: &Times,
+    ) -> Result<HotKey> {
+        self.open(database)?;
+        let range = self.within(segment, times);
+        self.fetch(database, range)?;
+        Ok(HotKey::new(self, (segment, key), range))
+    }
+
+    /// Returns the part of a time range that is in a segment.
+    #[inline]
+    fn within(&self, segment: i64, (lo, hi): &Times) -> (TimeAndSequence, TimeAndSequence) {
+        let segments = self.segments();
+        let [first, last] = [segments.first_time(segment), segments.last_time(segment)].map(i64::cast_unsigned);
+        (
+            TimeAndSequence::from(*lo).max(TimeAndSequence::new(first, 0)),
+            TimeAndSequence::from(*hi).min(TimeAndSequence::last_at_time(last)),
+        )
     }
 
     /// Returns about `max_rows` rows of a range, in order or in reverse. An empty result means the end of the range.

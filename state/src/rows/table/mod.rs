@@ -8,19 +8,22 @@
 //! *lingering* row was removed from the store, but is still visible through the record cache (`lingering.rs`).
 mod by_time;
 mod groups;
+mod known_ranges;
 mod lingering;
 mod overlay;
 mod prefetch;
+mod scan;
 mod waiting;
 
-use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::ops::Bound;
 use std::rc::Rc;
 
 use self::by_time::ByTime;
+pub(crate) use self::by_time::{Entry as TimePosition, Ties};
 use self::groups::Groups;
 pub(crate) use self::groups::{RowVisitor, Times};
+use self::known_ranges::KnownRanges;
 use self::lingering::Lingering;
 pub(crate) use self::overlay::commit_bytes;
 use self::overlay::{Change, Overlay, Slot, row_bytes};
@@ -31,7 +34,6 @@ use crate::database::{BatchWriter, Database, KeyRange};
 use crate::format::row_time;
 use crate::format::small_bytes::{Key, Value};
 use crate::rows::held::{HeldRows, KeyInSegment};
-use crate::rows::merge::{DatabasePage, Sources, in_direction, page};
 use crate::{Result, UpdateContext};
 
 /// A row that a scan has found.
@@ -83,7 +85,8 @@ pub(crate) struct Table {
     pending: PendingUpdates,
     lingering: Lingering,
     groups: Groups,
-    by_time: ByTime,
+    by_time: Option<Box<ByTime>>,
+    known_ranges: KnownRanges,
     prefetched: Prefetched,
     /// If `false`, a cached put skips reading the row's previous value. Only a cached deletion then reads it.
     pub(crate) keeps_old_values: bool,
@@ -364,10 +367,17 @@ impl Table {
                 ordered.insert(key.into(), position);
             }
         }
+        let is_visible = || value.is_some() || self.lingering.get(key).is_some();
         if slot.value.is_some() != value.is_some() {
             self.groups.record_change(key, value.map(|_| position));
-            self.by_time
-                .record_change(key, self.groups.suffix_bytes(), value.is_some());
+            if let Some(by_time) = &mut self.by_time {
+                by_time.record_change(key, is_visible(), self.clean_budget_bytes);
+            }
+        }
+        // This includes the deletion of a row that was not in the overlay.
+        if !self.known_ranges.is_empty() {
+            self.known_ranges
+                .record_write(key, is_visible(), self.clean_budget_bytes);
         }
         slot.used = true;
         slot.timestamp = timestamp;
@@ -481,12 +491,6 @@ impl Table {
         self.copy_value(update.row, value)
     }
 
-    /// Returns a row that is deleted from the store but still in the record cache.
-    fn found_lingering(&self, position: usize) -> Option<ScannedRow> {
-        let key = self.overlay.key(position);
-        Some(self.decode(key, self.lingering.get(key)?))
-    }
-
     fn decode(&self, key: &[u8], row: &[u8]) -> ScannedRow {
         let (value, timestamp) = self.value_and_timestamp(row);
         ScannedRow::new(key, value, timestamp)
@@ -567,41 +571,7 @@ impl HeldRows for Table {
         reverse: bool,
         max_rows: usize,
     ) -> Result<Vec<ScannedRow>> {
-        if self.ordered.is_none() {
-            let row = |position: &usize| {
-                let (key, slot) = self.overlay.slot(*position)?;
-                slot.is_dirty().then(|| (key.into(), *position))
-            };
-            self.ordered = Some(self.dirty.iter().filter_map(row).collect());
-        }
-        let bounds = [range.0.map(Key::from), range.1.map(Key::from)];
-        let is_exhausted = Cell::new(self.exhausted.take().is_some_and(|rest| rest == bounds));
-        let this = &*self;
-        let empty = SortedDirtyRows::new();
-        let ordered = this.ordered.as_ref().unwrap_or(&empty);
-        let sources = Sources {
-            database: |range: KeyRange<'_>| {
-                let mut rows = match is_exhausted.get() {
-                    true => Vec::new(),
-                    false => database.page(this.family, range, reverse, max_rows)?,
-                };
-                this.lingering.merge_into(&mut rows, range, reverse, max_rows);
-                is_exhausted.set(rows.len() < max_rows);
-                Ok(DatabasePage::of(rows, max_rows))
-            },
-            newer: |range: KeyRange<'_>| in_direction(ordered, range, reverse),
-            decode_newer: |position: &usize| {
-                this.overlay
-                    .scanned_row(*position)
-                    .or_else(|| this.found_lingering(*position))
-            },
-            decode: |key: &[u8], row: &[u8]| this.decode(key, row),
-        };
-        let rows = page(range, reverse, max_rows, &sources)?;
-        if let Some(last) = rows.last().filter(|_| is_exhausted.get() && rows.len() < max_rows) {
-            self.exhausted.insert(bounds)[usize::from(reverse)] = Bound::Excluded(Key::from(&*last.key));
-        }
-        Ok(rows)
+        self.scan_page(database, range, reverse, max_rows)
     }
 
     fn rows_of_key(
@@ -629,10 +599,6 @@ impl HeldRows for Table {
 
     fn set_unstored_from(&mut self, segment: i64) {
         self.set_unstored_from(Some(segment.to_be_bytes()));
-    }
-
-    fn has_time_index(&self) -> bool {
-        true
     }
 
     /// Skips the rows whose key is below `expired`. Sorts the other rows by key if the batch prefers sorted rows.
@@ -684,9 +650,6 @@ impl HeldRows for Table {
         self.dirty_bytes = 0;
         (self.ordered, self.exhausted) = (None, None);
         let is_over_budget = self.bytes + self.groups.bytes() > self.budget_bytes();
-        if self.by_time.bytes() > self.clean_budget_bytes {
-            self.by_time.clear();
-        }
         // A sweep moves rows. Pending updates refer to their rows by position, so sweep only if there are none.
         if self.pending.is_empty() && (expired.is_some() || is_over_budget) {
             self.sweep(expired.unwrap_or_default());
@@ -699,7 +662,8 @@ impl HeldRows for Table {
         self.pending.clear();
         self.lingering.clear();
         self.groups.clear();
-        self.by_time.clear();
+        self.by_time = None;
+        self.known_ranges = KnownRanges::default();
         self.dirty.clear();
         (self.ordered, self.exhausted) = (None, None);
         self.dirty_bytes = 0;
@@ -720,5 +684,7 @@ impl HeldRows for Table {
     }
 }
 
+#[cfg(test)]
+mod growth_tests;
 #[cfg(test)]
 mod tests;

@@ -6,13 +6,13 @@ use crate::database::counting::CountingDatabase;
 use crate::format::keys::Suffix;
 use crate::test_random::Rng;
 
-const ALL: KeyRange<'static> = (Bound::Unbounded, Bound::Unbounded);
+pub(super) const ALL: KeyRange<'static> = (Bound::Unbounded, Bound::Unbounded);
 
-fn key(n: u32) -> [u8; 4] {
+pub(super) fn key(n: u32) -> [u8; 4] {
     n.to_be_bytes()
 }
 
-fn commit(table: &mut Table, database: &mut CountingDatabase) {
+pub(super) fn commit(table: &mut Table, database: &mut dyn Database) {
     database
         .apply(&mut |batch| {
             table.write(batch, None);
@@ -364,7 +364,7 @@ fn time_index_matches_scan_and_scans_each_segment_once() {
         ]
         .concat()
     };
-    for budget_rows in [20, 10_000] {
+    for budget_rows in [2, 20, 10_000] {
         let mut database = CountingDatabase::new();
         let mut table = Table::new(0, false, 12, budget_rows * row_bytes(&row(0, 0), Some(b"v")));
         let (mut model, mut rng, mut returned_rows) = (BTreeMap::new(), Rng(1), 0);
@@ -385,18 +385,17 @@ fn time_index_matches_scan_and_scans_each_segment_once() {
                 14 => commit(&mut table, &mut database),
                 _ => {
                     let to = (step / 20).saturating_sub((random >> 20) % 3);
-                    let mut found = Vec::new();
+                    let (mut position, mut found) = (TimePosition::before(emitted as i64), Vec::new());
                     for segment in emitted / 100..=to / 100 {
-                        let range = (emitted as i64, to as i64);
-                        table
-                            .rows_by_time(&database, segment as i64, range, &mut found)
-                            .unwrap();
+                        let segment = (segment as i64, Ties::ByKey);
+                        while (table.rows_by_time(&database, segment, (&mut position, to as i64), &mut found)).unwrap()
+                        {
+                        }
                     }
-                    let mut found: Vec<Vec<u8>> = found.iter().map(|row| row.key.to_vec()).collect();
-                    found.sort();
-                    let expected = model.keys().filter(|(time, _)| (emitted..=to).contains(time));
-                    let mut expected: Vec<Vec<u8>> = expected.map(|(_, key)| key.clone()).collect();
-                    expected.sort();
+                    let found: Vec<Vec<u8>> = found.iter().map(|row| row.key.to_vec()).collect();
+                    let mut expected = Vec::from_iter(model.keys().filter(|(time, _)| (emitted..=to).contains(time)));
+                    expected.sort_by_key(|(time, key)| (time, &key[..key.len() - 12]));
+                    let expected = Vec::from_iter(expected.into_iter().map(|(_, key)| key.clone()));
                     assert_eq!(found, expected, "step {step}");
                     returned_rows += found.len();
                     emitted = emitted.max(to + 1);
@@ -405,7 +404,7 @@ fn time_index_matches_scan_and_scans_each_segment_once() {
         }
         assert!(returned_rows > 3_000, "{returned_rows} rows");
         if budget_rows > 20 {
-            assert!(database.pages.get() <= 2 * 11, "{} pages", database.pages.get());
+            assert!(database.pages.get() <= 5 * 11, "{} pages", database.pages.get());
         }
     }
 }

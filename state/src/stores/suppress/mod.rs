@@ -19,6 +19,7 @@ use rustc_hash::{FxHashMap, FxHasher};
 pub(crate) use restore::restore;
 pub(crate) use value::{BufferValue, Values, encode};
 
+use crate::database::next_page_rows;
 use crate::format::keys::sortable;
 use crate::format::small_bytes::Key;
 use crate::rows::held::HeldRows;
@@ -299,7 +300,7 @@ impl SuppressBuffer {
             }
             if page.is_empty() {
                 page.extend(self.page(page_rows)?);
-                page_rows = (page_rows * 4).min(512);
+                page_rows = next_page_rows(page_rows, page.iter().map(|row: &ScannedRow| row.value.len()));
             }
             let Some(first): Option<&ScannedRow> = page.front() else {
                 summary.earliest = i64::MAX;
