@@ -238,3 +238,28 @@ async fn a_rejected_update_is_skipped_although_the_cache_flushes_another_one_on_
     assert_eq!(app.error().map(|e| e.to_string()), None);
     app.close(CloseOptions::default()).await.unwrap();
 }
+
+#[tokio::test]
+async fn a_full_row_of_unmatched_records_is_explained() {
+    let env = crate::support::site::TestEnv::new(&["in", "other", "out"], 1);
+    let builder = StreamsBuilder::like_kafka_streams();
+    let (left, right) = (
+        builder.stream::<String, String>("in"),
+        builder.stream::<String, i64>("other"),
+    );
+    left.left_join_stream(&right, |_, _| 1_i64, JoinWindows::of(hours(1)))
+        .to("out");
+    let mut writer = env
+        .cluster
+        .writer::<String, String>("in", StringSerde, StringSerde)
+        .unwrap();
+    for _ in 0..6 {
+        writer.send_at("ann".to_owned(), "x".repeat(200_000), 1_000).unwrap();
+    }
+    writer.flush().unwrap();
+    let error = env.run(builder.build().unwrap()).await.unwrap_err().to_string();
+    assert!(
+        error.contains("6 unmatched records with one key and timestamp"),
+        "{error}"
+    );
+}

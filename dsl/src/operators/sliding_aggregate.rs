@@ -12,7 +12,7 @@ use std::cell::RefCell;
 use millstream_state::internal::{ListedRow, WindowList};
 
 use crate::{
-    engine::{DropReason, ProcessError, ProcessErrorKind, ProcessResult, Receiver, Record, TaskContext, port},
+    engine::{DropReason, ProcessError, ProcessErrorKind, ProcessResult, Receiver, Record, TaskContext, port, repeats},
     serde::SharedSerde,
     stream::factory,
     table::{faults, output::WindowPlan},
@@ -25,6 +25,10 @@ use super::{
     fold::Fold,
     window_results::{BaseAggregate, WindowResults},
 };
+
+const SLOW_WINDOWS: usize = 1_000;
+const SLOW_WINDOWS_WARNING: &str = "a record is in 1,000 or more sliding windows of its key and updates each, so the work \
+    grows with the square of a key's records per window; use rolling, or hopping windows (docs/performance.md)";
 
 struct SlidingAggregate<K, V, A> {
     windows: SlidingWindows,
@@ -155,6 +159,9 @@ impl<K: 'static, V: 'static, A: 'static> SlidingAggregate<K, V, A> {
                 .emit_before_expiry(cx, results, kept_from, record.headers)?;
         }
         self.find_neighbours(&input, found)?;
+        if found.len() >= SLOW_WINDOWS {
+            repeats::warn(SLOW_WINDOWS_WARNING, format!("operator {}", results.node));
+        }
         if let Some(neighbours) = self.update_existing(cx, &input, found, buffer)? {
             self.create_windows(cx, &input, &neighbours, found, buffer)?;
         }

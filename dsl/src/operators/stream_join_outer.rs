@@ -4,10 +4,13 @@
 //! is a list, `0x01 ++ count(4) ++ { length(4) ++ element }`, in which each element is `side(1) ++ value`.
 use std::{cell::Cell, rc::Rc, sync::Arc};
 
-use millstream_state::internal::{KeyValueStore, RowList, UpdateContext};
+use millstream_state::{
+    StateError,
+    internal::{KeyValueStore, RowList, UpdateContext},
+};
 
 use crate::{
-    engine::{ProcessError, grace::Grace, time::Clock},
+    engine::{ProcessError, grace::Grace, repeats, time::Clock},
     serde::{Serde, SerdeError},
     table::faults,
 };
@@ -155,6 +158,17 @@ fn append<V>(list: &mut Vec<u8>, side: JoinSide, value: &V, serde: &dyn Serde<V>
     Ok(())
 }
 
+/// A row with this many values has cost 250 times their size in changelog writes.
+const SLOW_ROW_VALUES: u32 = 500;
+
+#[cold]
+fn shared_row_message(count: u32) -> String {
+    format!(
+        "{count} unmatched records with one key and timestamp share one row of a left or outer join, which is written again \
+         for each; give the records their own timestamps, or use join_stream, or left_join with a table (docs/joins.md)"
+    )
+}
+
 impl UnmatchedStore {
     pub(crate) fn add<V>(
         &self,
@@ -172,9 +186,19 @@ impl UnmatchedStore {
             list.clear();
         }
         append(list, side, value, serde).map_err(|e| faults::write("value", &self.node, e))?;
-        self.store
-            .put(row, Some(list), context.timestamp(), context)
-            .map_err(fault)
+        let count = value_count(list).unwrap_or(1);
+        if count == SLOW_ROW_VALUES {
+            repeats::warn(&shared_row_message(count), format!("operator {}", self.node));
+        }
+        let written = self.store.put(row, Some(list), context.timestamp(), context);
+        written.map_err(|mut error| {
+            if let StateError::UpdateRejected { reason, .. } = &mut error
+                && count > 1
+            {
+                *reason = format!("{reason}; {}", shared_row_message(count));
+            }
+            fault(error)
+        })
     }
     /// Deletes the records of a key and time after they have been matched.
     pub(crate) fn remove_matched(

@@ -15,7 +15,11 @@ use super::{
     pass::{Pass, Stage},
     rows::{Result, RollingError, Rows},
 };
-use crate::{operators::FeatureError, serde::framing::Reader};
+use crate::{engine::repeats, operators::FeatureError, serde::framing::Reader};
+
+const SLOW_ENTRIES: usize = 10_000;
+const SLOW_ENTRIES_WARNING: &str = "for a record that is out of order, a rolling distinct count has read 10,000 or more \
+    records of its key; sort the input with sort_within (docs/performance.md)";
 
 /// Buffers that are reused for each record.
 #[derive(Default)]
@@ -35,6 +39,8 @@ struct BandVisitor<'a> {
     end: i64,
     /// Whether the key has entries after `end`. The distinct counters include those entries and must subtract them.
     is_reordered: bool,
+    /// The entries that the distinct counters have read because of that.
+    reordered_entries: usize,
 }
 
 impl BandVisitor<'_> {
@@ -83,6 +89,7 @@ impl Visitor for BandVisitor<'_> {
             let counter = &mut self.counters[*index];
             each_entry(entries, |time, cells| {
                 counter.visit(rows, time, cells)?;
+                self.reordered_entries += usize::from(self.is_reordered);
                 match self.is_reordered {
                     true => counter.visit_reordered(self.end, time, cells),
                     false => Ok(()),
@@ -137,9 +144,13 @@ impl Bands {
             moved: if pass.delay > 0 { &[] } else { &pass.counters },
             end,
             is_reordered: history.newest > end,
+            reordered_entries: 0,
         };
         history.records.walk(rows, from, &mut visitor)?;
         history.tiles.walk(rows, from, &mut visitor)?;
+        if visitor.reordered_entries >= SLOW_ENTRIES {
+            repeats::warn(SLOW_ENTRIES_WARNING, format!("store {}", rows.store.name()));
+        }
         for band in 1..self.starts.len() {
             let (shorter, longer) = self.totals[(band - 1) * slots..].split_at_mut(slots);
             for ((slot, shorter), longer) in layout.slots.iter().zip(shorter).zip(longer) {
