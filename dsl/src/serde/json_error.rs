@@ -32,6 +32,8 @@ const VALUE_KINDS: [&str; 9] = [
 ];
 /// Prefixes of messages that name a field of the type.
 const FIELD_NAME_PREFIXES: [&str; 2] = ["missing field ", "duplicate field "];
+/// The message of `serde_json` for nesting beyond its fixed limit.
+const TOO_DEEP: &str = "recursion limit exceeded";
 /// Turns a key into one that is not the name of any struct field. It has two characters, so that it is no `char` either.
 const UNKNOWN_SUFFIX: &str = "\u{1}\u{1}";
 
@@ -79,6 +81,9 @@ pub(super) fn deserialize_error(text: &[u8], error: &serde_json::Error, locate: 
     }
     let location = format!("line {} column {}", error.line(), error.column());
     SerdeError::new(match error.classify() {
+        Category::Syntax if error.to_string().starts_with(TOO_DEEP) => {
+            format!("JSON with 128 or more levels, {location}")
+        }
         Category::Syntax | Category::Io => format!("no JSON, {location}"),
         Category::Eof => format!("JSON that ends too early, {location}"),
         Category::Data => {
@@ -261,6 +266,14 @@ mod tests {
             Some("a \"b\" \\")
         );
         assert!(json::<i64>().parse_text("seven").is_err());
+    }
+
+    #[test]
+    fn deep_nesting_is_named_as_the_cause() {
+        let text = "[".repeat(10_000) + &"]".repeat(10_000);
+        let error = json::<serde_json::Value>().deserialize(text.as_bytes()).err();
+        let error = error.map(|error| error.to_string()).unwrap_or_default();
+        assert!(error.starts_with("JSON with 128 or more levels"), "{error}");
     }
 
     #[test]
