@@ -107,7 +107,7 @@ const MAX_KEY_BYTES: usize = 1 << 20;
 /// | Response header | Content |
 /// |---|---|
 /// | `millstream-missing-partitions` | the partitions that a scan does not cover |
-/// | `millstream-truncated` | whether the limit ended a scan early |
+/// | `millstream-truncated` | whether `limit`, or the size limit of 16 MiB, ended a scan early |
 /// | `millstream-copy-behind-ms` | the staleness of a standby replica, which rows have as `copy_behind_ms` |
 ///
 /// # Limits

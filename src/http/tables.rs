@@ -31,9 +31,11 @@ use crate::{
 /// The default and the maximum number of rows in a scan.
 const DEFAULT_LIMIT: usize = 100;
 const MAX_LIMIT: usize = 10_000;
+/// A scan also stops once its rows have this size as JSON.
+const MAX_SCAN_BYTES: usize = 16 << 20;
 /// The response header that lists the partitions that a scan omits because this instance does not host them.
 const MISSING_PARTITIONS: &str = "millstream-missing-partitions";
-/// The response header that reports whether the scan stopped at `limit` although there are more rows.
+/// The response header that reports whether the scan stopped at a limit although there are more rows.
 const TRUNCATED: &str = "millstream-truncated";
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -131,16 +133,20 @@ async fn scan_rows(
     let source = scope.apply(Source::for_store(&queries, &store)?)?;
     let text = queries.topology.row_text(&store).ok_or_else(|| no_types(&store))?;
     let read = move || -> Result<_, ErrorResponse> {
-        let (mut scan, mut rows) = (RawScan::default(), Vec::new());
-        while rows.len() < limit
+        let (mut scan, mut rows, mut body) = (RawScan::default(), 0, String::from("["));
+        while rows < limit
+            && body.len() < MAX_SCAN_BYTES
             && let Some((key, window, value)) = scan.next_row(&source)?
         {
             let mut fields = vec![("key", text.key_json(&key))];
             fields.extend(window.map(|window| ("start", window.start.to_string())));
             fields.extend(window.map(|window| ("end", window.end.to_string())));
             fields.push(("value", text.value_json(&value)));
-            rows.push(json::object(fields)?);
+            body.extend((rows > 0).then_some(','));
+            body.push_str(json::object(fields)?.get());
+            rows += 1;
         }
+        body.push(']');
         let truncated = scan.next_row(&source)?.is_some();
         let missing = match scan.missing_partitions(&source) {
             Ok(partitions) => json::text(&partitions)?,
@@ -148,10 +154,7 @@ async fn scan_rows(
             Err(_) => "unknown".to_owned(),
         };
         let headers = [(MISSING_PARTITIONS, missing), (TRUNCATED, truncated.to_string())];
-        Ok(with_freshness(
-            scan.freshness(),
-            (headers, json_text(json::text(&rows)?)),
-        ))
+        Ok(with_freshness(scan.freshness(), (headers, json_text(body))))
     };
     // A scan reads from disk, so it must not block the executor.
     let rows = tokio::task::spawn_blocking(read).await;

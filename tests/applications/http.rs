@@ -235,3 +235,21 @@ async fn a_thousand_idle_clients_and_a_stalled_reader_block_nothing() {
     drop((stalled_reader, idle));
     close(app).await;
 }
+
+#[tokio::test]
+async fn a_scan_of_large_rows_stops_at_16_mib() {
+    let builder = StreamsBuilder::exact();
+    let _rows = builder.stream::<String, String>("in").to_table_with("rows");
+    let (cluster, port, dir) = (cluster(&["in"], 1), free_port(), tempfile::tempdir().unwrap());
+    let rows = (0..100).map(|n| (n.to_string(), "x".repeat(250_000)));
+    cluster.write("in", StringSerde, StringSerde, rows).unwrap();
+    let app = start_app(app(port, dir.path()), &cluster, builder.build().unwrap()).await;
+    serve(&app, port).await;
+    app.until_caught_up(TIMEOUT).await.unwrap();
+    let response = request(port, "/tables/rows?limit=10000", "").await;
+    let (head, body) = response.split_once("\r\n\r\n").unwrap();
+    assert!(head.contains("millstream-truncated: true"), "{head}");
+    let rows: Vec<serde_json::Value> = serde_json::from_str(body).unwrap();
+    assert_eq!(rows.len(), (16_usize << 20).div_ceil(250_000));
+    close(app).await;
+}
