@@ -224,7 +224,7 @@ mod tests {
     }
 
     #[test]
-    fn lineage_is_dropped_before_processor_values() {
+    fn processor_values_fit_beside_a_long_lineage() {
         let name = |n| format!("a-processor-with-a-long-name-{n}");
         let full = CommittedMetadata {
             partition_time: 3,

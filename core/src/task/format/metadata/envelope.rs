@@ -5,11 +5,13 @@
 
 use base64::{Engine, engine::general_purpose::STANDARD};
 
-use super::{compact, names, take};
+use super::{compact, dense, names, take};
 
 const LATEST_VERSION: u8 = 2;
 /// Millstream's own version, with [`compact`] entries. Its base64 text starts with `T`.
 const COMPACT_VERSION: u8 = b'M';
+/// Like `COMPACT_VERSION`, with [`dense`] entries. Its text starts with `T` too.
+const DENSE_VERSION: u8 = b'N';
 /// The broker's default `offset.metadata.max.bytes`.
 pub(super) const MAX_METADATA_BYTES: usize = 4096;
 /// The number of bytes before the first entry.
@@ -35,32 +37,28 @@ impl Default for CommittedMetadata {
 }
 
 impl CommittedMetadata {
-    /// Encodes the metadata. If the text would exceed the broker's limit, processor names are replaced by hashes. If
-    /// that is not enough, the least important entries are omitted.
+    /// Encodes the metadata in the form of Kafka Streams. If the text would exceed the broker's limit, processor names are
+    /// replaced by hashes. If that is not enough, Kafka Streams could not commit it either, so a shorter form is used.
     pub fn encode(&self) -> String {
-        let full_text = write(self.partition_time, &self.processors);
-        if full_text.len() <= MAX_METADATA_BYTES {
-            return full_text;
-        }
-        let with_hashed_name = |(name, value): &(String, i64)| (names::shortened(name), *value);
-        let mut processors: Vec<(String, i64)> = self.processors.iter().map(with_hashed_name).collect();
-        processors.sort();
-        let shortened_text = write(self.partition_time, &processors);
-        if shortened_text.len() <= MAX_METADATA_BYTES {
-            return shortened_text;
-        }
-        processors.retain(|(name, _)| !names::is_estimable(name));
-        let shortened_text = write(self.partition_time, &processors);
-        if shortened_text.len() <= MAX_METADATA_BYTES {
-            return shortened_text;
-        }
-        if crate::log_throttle::left_out("offset metadata is full").is_some() {
-            tracing::warn!(
-                "the offset metadata has no room for topic IDs; a topic recreated between two runs may go unnoticed"
-            );
-        }
-        processors.retain(|(name, _)| names::word_index(name).is_none());
-        write(self.partition_time, &processors)
+        self.encode_fitting(write).unwrap_or_else(|| self.encode_compact())
+    }
+
+    /// Writes the entries with their full or their hashed names. Returns `None` if both exceed the broker's limit.
+    fn encode_fitting(&self, write: fn(i64, &[(String, i64)]) -> String) -> Option<String> {
+        let if_fits = |text: String| (text.len() <= MAX_METADATA_BYTES).then_some(text);
+        if_fits(write(self.partition_time, &self.processors))
+            .or_else(|| if_fits(write(self.partition_time, &self.renamed(names::shortened))))
+    }
+
+    fn renamed(&self, rename: fn(&str) -> String) -> Vec<(String, i64)> {
+        let mut entries = Vec::from_iter(self.processors.iter().map(|(name, value)| (rename(name), *value)));
+        entries.sort();
+        entries
+    }
+
+    /// Returns a lower bound for the length of metadata with this many clocks and processor values, in any form.
+    pub fn least_length(entries: usize) -> usize {
+        (HEAD_BYTES + entries * dense::HASH_BYTES).div_ceil(3) * 4
     }
 
     pub(super) fn is_compact(text: &str) -> bool {
@@ -76,20 +74,24 @@ impl CommittedMetadata {
     }
 
     pub(super) fn encode_compact(&self) -> String {
-        let mut bytes = [&[COMPACT_VERSION][..], &self.partition_time.to_be_bytes()].concat();
-        compact::write(self.partition_time, &self.processors, &mut bytes);
-        let text = STANDARD.encode(bytes);
-        if text.len() <= MAX_METADATA_BYTES {
-            text
-        } else {
-            self.encode()
-        }
+        let compact = |time, entries: &[(String, i64)]| write_as(COMPACT_VERSION, compact::write, time, entries);
+        self.encode_fitting(compact).unwrap_or_else(|| self.encode_dense())
     }
 
-    /// Returns a processor's value, stored under either its name or its hash.
+    pub(super) fn encode_dense(&self) -> String {
+        write_as(
+            DENSE_VERSION,
+            dense::write,
+            self.partition_time,
+            &self.renamed(names::shortest),
+        )
+    }
+
+    /// Returns a processor's value, stored under either its name or a hash of it.
     pub fn value_of(processors: &[(String, i64)], name: &str) -> Option<i64> {
-        let value_named = |name: &str| processors.iter().find(|(n, _)| n == name).map(|(_, value)| *value);
-        value_named(name).max(value_named(&names::shortened(name)))
+        let names = names::stored_as(name);
+        let stored = processors.iter().filter(|(name, _)| names.contains(name));
+        stored.map(|(_, value)| *value).max()
     }
 
     /// Returns `text` with its commit signature replaced.
@@ -104,6 +106,14 @@ impl CommittedMetadata {
     pub fn decode(text: &str) -> Self {
         STANDARD.decode(text).ok().and_then(|b| parse(&b)).unwrap_or_default()
     }
+}
+
+type WriteEntries = fn(i64, &[(String, i64)], &mut Vec<u8>);
+
+fn write_as(version: u8, write_entries: WriteEntries, partition_time: i64, entries: &[(String, i64)]) -> String {
+    let mut bytes = [&[version][..], &partition_time.to_be_bytes()].concat();
+    write_entries(partition_time, entries, &mut bytes);
+    STANDARD.encode(bytes)
 }
 
 fn write(partition_time: i64, processors: &[(String, i64)]) -> String {
@@ -130,6 +140,7 @@ fn parse(bytes: &[u8]) -> Option<CommittedMetadata> {
     match version {
         1 => {}
         &COMPACT_VERSION => processors = compact::read(partition_time, &mut rest)?,
+        &DENSE_VERSION => processors = dense::read(partition_time, &mut rest)?,
         &LATEST_VERSION if rest.is_empty() => {}
         &LATEST_VERSION => {
             let count = i32::from_be_bytes(take(&mut rest)?);

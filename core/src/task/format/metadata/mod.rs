@@ -2,11 +2,12 @@
 //!
 //! The rest of the crate uses [`OffsetMetadata`]. `envelope` is the format that Kafka Streams can read: a list of
 //! named numbers. `codec` maps the fields to entries with the names in `names`, `packed` splits fields of variable
-//! size into numbers, and `compact` is a shorter form of the envelope.
+//! size into numbers, and `compact` and `dense` are shorter forms of the envelope.
 
 mod clocks;
 mod codec;
 mod compact;
+mod dense;
 mod envelope;
 mod names;
 mod packed;
@@ -153,10 +154,8 @@ impl OperatorValues {
 
     /// Returns the entries that are not marks and belong to none of these processors.
     pub(crate) fn unknown_entries(&self, processors: &[(String, i64)]) -> Vec<(String, i64)> {
-        let is_known = |name: &String| {
-            let mut known = processors.iter().map(|(known, _)| known);
-            Marks::is_mark(name) || known.any(|known| known == name || names::shortened(known) == *name)
-        };
+        let known = Vec::from_iter(processors.iter().flat_map(|(name, _)| names::stored_as(name)));
+        let is_known = |name: &String| Marks::is_mark(name) || known.contains(name);
         let mut bytes = 0;
         let unknown = self.named.iter().filter(|(name, _)| !is_known(name));
         let fitting = unknown.take_while(|(name, _)| {

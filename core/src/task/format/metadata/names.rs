@@ -85,11 +85,6 @@ pub(super) fn clock_part(name: &str) -> Option<(ClockPart, u32)> {
     Some((parts.find(|part| *part as u8 == letter)?, hash))
 }
 
-/// Returns whether the value can be estimated from the stores if it is missing.
-pub(super) fn is_estimable(name: &str) -> bool {
-    matches!(clock_part(name), Some((ClockPart::Newest, _)))
-}
-
 /// Returns the entry name for a word: eight bytes of the [packed](super::packed) fields.
 pub(super) fn word(index: usize) -> String {
     match u8::try_from(index) {
@@ -114,6 +109,21 @@ pub(super) fn shortened(name: &str) -> String {
         true => name.to_owned(),
         false => format!("{SHORT_PREFIX}{:016x}", hash64(name)),
     }
+}
+
+/// Replaces the name of a processor, or its [`shortened`] form, by the lower half of its hash.
+pub(super) fn shortest(name: &str) -> String {
+    let name = shortened(name);
+    let digits = name.strip_prefix(SHORT_PREFIX).filter(|digits| digits.len() == 16);
+    match digits.and_then(|digits| u64::from_str_radix(digits, 16).ok()) {
+        Some(hash) => hashed(b'e', hash as u32),
+        None => name,
+    }
+}
+
+/// Returns the names under which the value of a processor may be stored.
+pub(super) fn stored_as(name: &str) -> [String; 3] {
+    [name.to_owned(), shortened(name), shortest(name)]
 }
 
 #[cfg(test)]

@@ -208,24 +208,77 @@ proptest! {
     }
 }
 
-#[test]
-fn clocks_are_omitted_if_the_metadata_exceeds_the_broker_limit() {
-    let mut metadata = OffsetMetadata::default();
+/// Returns the metadata of a task with this many aggregations that emit final results, each of another length.
+fn of_final_windows(count: i64) -> (OffsetMetadata, impl Fn(i64) -> String) {
+    let (now, store) = (1_800_000_000_000, |n| format!("KSTREAM-AGGREGATE-STATE-STORE-{n:010}"));
+    let mut metadata = OffsetMetadata {
+        partition_time: Some(now),
+        ..OffsetMetadata::default()
+    };
     let clock = SavedClock {
-        newest: 1,
-        now: 1,
-        stamp: None,
+        newest: now,
+        now: now + 5,
+        stamp: Some(Stamp::from_parts(now, 1 << 40)),
         next: 0,
         rows: 0,
     };
-    (0..200).for_each(|n| metadata.operators.clocks.insert(&format!("store-{n}/0"), clock));
-    metadata.operators.named.push(("sales".into(), 5));
-    let text = metadata.encode();
-    assert!(text.len() <= MAX_METADATA_BYTES);
-    assert_eq!(
-        CommittedMetadata::value_of(&OffsetMetadata::decode(&text).operators.named, "sales"),
-        Some(5)
-    );
+    for n in 0..count {
+        metadata.operators.clocks.insert(&format!("{}/0", store(n)), clock);
+        metadata.operators.named.push((store(n), now - n * 60_000));
+        (metadata.changelogs).extend((n < 64).then(|| LogPosition::of_store(&store(n), None, 1 << 20)));
+    }
+    (metadata, store)
+}
+
+#[test]
+fn hundreds_of_clocks_fit_the_broker_limit_and_only_changelog_positions_give_way() {
+    for (count, changelogs, is_compact) in [(45, 45, true), (200, 64, true), (200, 64, false), (300, 32, true)] {
+        let (metadata, store) = of_final_windows(count);
+        let text = CommittedMetadata::signed(&metadata.encode_as(is_compact), i64::MIN);
+        assert!((CommittedMetadata::least_length(2 * count as usize)..=MAX_METADATA_BYTES).contains(&text.len()));
+        let read = OffsetMetadata::decode(&text);
+        assert_eq!(read.operators.clocks, metadata.operators.clocks);
+        assert_eq!(read.changelogs, metadata.changelogs[..changelogs]);
+        for (n, (_, position)) in (0..).zip(&metadata.operators.named) {
+            assert_eq!(
+                CommittedMetadata::value_of(&read.operators.named, &store(n)),
+                Some(*position)
+            );
+        }
+        assert_eq!(read.operators.unknown_entries(&metadata.operators.named), []);
+    }
+}
+
+#[test]
+fn the_dense_form_never_changes() {
+    let entries = [
+        ("#n0000002a", 7),
+        ("#r0000002a", 999),
+        ("#r0000002b", 999),
+        ("#r0000002c", 998),
+        ("#time", 998),
+    ];
+    let mut envelope = CommittedMetadata {
+        partition_time: 1000,
+        processors: entries.map(|(name, value)| (name.to_owned(), value)).into(),
+    };
+    envelope.processors.push(("foobar".into(), 1001));
+    let bytes: [&[u8]; 5] = [
+        b"N\0\0\0\0\0\0\x03\xe8\x06",
+        b"\x02e\x02\xf7\x39\x67\xe8\x02\x02",
+        b"\x04nr\x02\0\0\0\x2a\x02\xc1\x0f\x02\x01",
+        b"\x02r\x04\0\0\0\x2c\0\0\0\x2b\x02\x03\x02\x02",
+        b"\x4e\x03",
+    ];
+    let bytes = bytes.concat();
+    assert_eq!(envelope.encode_dense(), STANDARD.encode(&bytes));
+    envelope.processors.pop();
+    envelope.processors.insert(0, ("#ef73967e8".into(), 1001));
+    assert_eq!(CommittedMetadata::decode(&STANDARD.encode(&bytes)), envelope);
+    for length in 0..bytes.len() - 2 {
+        let truncated = CommittedMetadata::decode(&STANDARD.encode(&bytes[..length]));
+        assert_eq!(truncated, CommittedMetadata::default(), "{length}");
+    }
 }
 
 #[test]
