@@ -7,7 +7,10 @@ use std::{fmt, sync::Arc};
 use crate::{
     cluster::{
         ClusterError, ErrorClass,
-        internal::codes::{NO_STREAMS_GROUPS_ADVICE, TRANSACTIONAL_ID_AUTHORIZATION_FAILED, UNSUPPORTED_VERSION},
+        internal::codes::{
+            NO_STREAMS_GROUPS_ADVICE, OFFSET_METADATA_TOO_LARGE, TRANSACTIONAL_ID_AUTHORIZATION_FAILED,
+            UNSUPPORTED_VERSION,
+        },
     },
     dsl::serde::SerdeError,
     state::StateError,
@@ -185,6 +188,10 @@ pub struct Error {
 }
 
 impl Error {
+    #[doc(hidden)]
+    pub const OFFSET_METADATA_ADVICE: &str = "use fewer windows and joins on one source, call repartition() before some of \
+        them, or raise offset.metadata.max.bytes on the brokers";
+
     #[doc(hidden)]
     pub fn new(kind: ErrorKind, message: impl Into<String>) -> Self {
         Self {
@@ -423,7 +430,11 @@ impl From<ClusterError> for Error {
         if kind == ErrorKind::UnsupportedBroker && error.message.contains("no common version") {
             converted = converted.advised("use a broker or service tier that supports this API");
         }
-        if error.class == ErrorClass::Corrupted {
+        if error.code == OFFSET_METADATA_TOO_LARGE {
+            converted = converted.advised(Self::OFFSET_METADATA_ADVICE);
+        }
+        // A failure of the local state has this class too, but no error code.
+        if error.class == ErrorClass::Corrupted && error.code != 0 {
             converted = converted.advised("check whether the topic was truncated or recreated, then restart");
         }
         if let Some(p) = &error.partition {
@@ -483,6 +494,11 @@ mod tests {
             "x",
         ));
         assert_ne!(truncated.advice(), disk);
+        // A stream thread gives this class to a failed database too, so that the task is reopened.
+        assert_eq!(
+            Error::from(ClusterError::new(ErrorClass::Corrupted, 0, "x")).advice(),
+            disk
+        );
     }
 
     #[test]
