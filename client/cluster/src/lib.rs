@@ -396,6 +396,10 @@ pub trait Admin: Send {
     fn unwritable_topics(&mut self, _topics: &[String], _timeout: Duration) -> Result<Vec<String>> {
         Ok(Vec::new())
     }
+    /// Returns a setting of one of the brokers, or `None` if it is unknown, as by default.
+    fn broker_setting(&mut self, _name: &str, _timeout: Duration) -> Result<Option<String>> {
+        Ok(None)
+    }
     /// Returns the number of running brokers, and the replicas of those topics that exist. Default: nothing is known.
     fn replication(&mut self, _topics: &[String], _timeout: Duration) -> Result<Replication> {
         Ok(Replication::default())

@@ -39,6 +39,12 @@ impl Admin for MemoryAdmin {
         })
     }
 
+    fn broker_setting(&mut self, name: &str, _timeout: Duration) -> Result<Option<String>> {
+        self.request(|_| {
+            Ok((name == "offset.metadata.max.bytes").then(|| crate::groups::MAX_METADATA_BYTES.to_string()))
+        })
+    }
+
     fn replication(&mut self, topics: &[String], _timeout: Duration) -> Result<Replication> {
         self.request(|broker| {
             let replicas = |name: &String| Some((name.clone(), broker.topics.get(name)?.replicas));

@@ -31,6 +31,11 @@ pub fn a_topic_is_described_until_it_is_deleted(cluster: &dyn Cluster, names: &T
     assert!(matches!(admin.topic_ids(&requested, LIMIT)?[..], [None, Some(_)]));
     let replication = admin.replication(&requested, LIMIT)?;
     assert!(matches!(&replication.replicas[..], [(name, 1..)] if *name == topic) && replication.brokers > 0);
+    assert_eq!(
+        admin.broker_setting("offset.metadata.max.bytes", LIMIT)?.as_deref(),
+        Some("4096")
+    );
+    assert_eq!(admin.broker_setting("no.such.setting", LIMIT)?, None);
     assert!(admin.unwritable_topics(&requested, LIMIT)?.is_empty());
     assert!(admin.auto_create_topics(slice::from_ref(&topic), LIMIT)?.is_empty());
 

@@ -103,6 +103,10 @@ impl Admin for BuggyAdmin {
         self.0.set_topic_configs(topic, configs, timeout)
     }
 
+    fn broker_setting(&mut self, name: &str, timeout: Duration) -> Result<Option<String>> {
+        self.0.broker_setting(name, timeout)
+    }
+
     fn replication(&mut self, topics: &[String], timeout: Duration) -> Result<Replication> {
         self.0.replication(topics, timeout)
     }

@@ -469,6 +469,12 @@ impl Admin for WireAdmin {
         })
     }
 
+    fn broker_setting(&mut self, name: &str, timeout: Duration) -> Result<Option<String>> {
+        self.run(timeout, name.to_owned(), |pool, name| {
+            topic_configs::describe_broker(pool, name).boxed()
+        })
+    }
+
     fn replication(&mut self, topics: &[String], timeout: Duration) -> Result<Replication> {
         self.run(timeout, topics.to_vec(), move |pool, topics| {
             replication(pool, topics).boxed()

@@ -1,4 +1,4 @@
-//! Reads and alters the configuration of existing topics and groups.
+//! Reads and alters the configuration of existing topics and groups, and reads that of a broker.
 use kafka_protocol::messages::{
     DescribeConfigsRequest, IncrementalAlterConfigsRequest,
     describe_configs_request::DescribeConfigsResource,
@@ -18,6 +18,7 @@ const DESCRIBE_CONFIGS: (i16, i16) = (1, 4);
 const ALTER_CONFIGS: (i16, i16) = (0, 1);
 /// Resource types.
 pub(super) const TOPIC: i8 = 2;
+const BROKER: i8 = 4;
 pub(super) const GROUP: i8 = 32;
 /// UNKNOWN_TOPIC_OR_PARTITION and TOPIC_ and CLUSTER_AUTHORIZATION_FAILED. `describe` returns `None` for these.
 const IGNORED_ERRORS: [i16; 3] = [3, 29, 31];
@@ -76,4 +77,21 @@ pub(crate) async fn describe(pool: &mut Pool, topics: &[String], names: &[String
         .iter()
         .flat_map(|topic| names.iter().map(|name| setting(topic, name)));
     Ok(all.collect())
+}
+
+/// Returns a setting of the first broker, or `None` if it is unknown or the user may not read it.
+pub(super) async fn describe_broker(pool: &mut Pool, name: &str) -> Result<Option<String>> {
+    let Some(node) = pool.metadata([]).await?.brokers.first().map(|broker| broker.node_id.0) else {
+        return Ok(None);
+    };
+    let resource = DescribeConfigsResource::default()
+        .with_resource_type(BROKER)
+        .with_resource_name(text(&node.to_string()))
+        .with_configuration_keys(Some(vec![text(name)]));
+    let request = DescribeConfigsRequest::default().with_resources(vec![resource]);
+    // Only the broker itself knows its static settings.
+    let response = pool.request(&pool.broker(node)?, &request, DESCRIBE_CONFIGS).await?;
+    let mut configs = response.results.iter().flat_map(|result| &result.configs);
+    let found = configs.find(|config| &*config.name == name);
+    Ok(found.and_then(|config| Some(config.value.as_ref()?.to_string())))
 }

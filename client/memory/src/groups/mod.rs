@@ -296,7 +296,7 @@ impl Groups {
 }
 
 /// The broker's `offset.metadata.max.bytes`.
-const MAX_METADATA_BYTES: usize = 4096;
+pub(crate) const MAX_METADATA_BYTES: usize = 4096;
 
 /// The broker's `message.max.bytes`. The coordinator writes the offsets of a request as one record batch.
 const MAX_BATCH_BYTES: usize = 1_048_588;
