@@ -1,7 +1,11 @@
 //! What the runtime asks of a topology. Further methods are beside the analyses whose results they return.
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
 
-use super::{Assemble, TopicRef, Topology, group, java_hash, operator::State};
+use super::{
+    Assemble, Subtopology, TopicRef, Topology, group, java_hash,
+    node::timing,
+    operator::{Span, State},
+};
 
 /// The view of a [`Topology`] that the runtime and the tools use.
 #[derive(Clone, Copy, Debug)]
@@ -44,6 +48,20 @@ impl<'a> TopologyPlan<'a> {
     /// Returns the topic of a source table or read-only store, whether or not that topic serves as its changelog.
     pub fn source_table_topic(self, store: &str) -> Option<&'a Arc<str>> {
         Some(&self.0.store_named(store)?.table_source.as_ref()?.topic)
+    }
+
+    /// Returns a lower bound for the number of clocks and emit positions that a task commits with its offsets.
+    pub fn committed_entries(self, subtopology: &Subtopology) -> usize {
+        let timings = subtopology
+            .nodes
+            .iter()
+            .filter_map(|node| timing(&self.0.inner.nodes[*node]));
+        let mut has_position = BTreeMap::new();
+        has_position.extend(timings.map(|of| (&of.store, of.holds && matches!(of.span, Span::Windows { .. }))));
+        has_position
+            .values()
+            .map(|has_position| 1 + usize::from(*has_position))
+            .sum()
     }
 
     /// Returns the operator and the store of each join with a global table.

@@ -28,6 +28,7 @@ pub(super) enum Unknown {
     Bounds(Vec<String>),
     CleanupPolicy(String),
     UnsuitableSettings,
+    MetadataLimit,
     Settings(Vec<String>),
     Count(Counted),
     Placement,
@@ -144,6 +145,8 @@ pub(super) struct Facts {
     pub(super) only_compacts: BTreeMap<String, bool>,
     /// A sentence for each topic setting that breaks requests or a versioned global table.
     pub(super) unsuitable_settings: Option<Vec<String>>,
+    /// The brokers' `offset.metadata.max.bytes`, or `usize::MAX` if they do not reveal it.
+    pub(super) metadata_limit: Option<usize>,
     /// The settings of the internal topics, and when they were read.
     pub(super) settings: Option<(SettingsByTopic, i64)>,
     pub(super) counted: BTreeMap<Counted, usize>,

@@ -180,3 +180,40 @@ fn in_process_cluster_enforces_the_offset_metadata_limit() {
     assert_eq!(commit(800, 1266), Err(codes::INVALID_COMMIT_OFFSET_SIZE));
     assert_eq!(commit(750, 1266), Ok(()));
 }
+
+/// Merges the final counts of this many unnamed aggregations, whose windows last 1 to 7 minutes.
+fn many_windows(builder: &StreamsBuilder, aggregations: u64) -> Topology {
+    let input = builder.stream::<String, i64>("in").group_by_key();
+    let counts = (0..aggregations).map(|n| {
+        let windows = input.windowed_by(TimeWindows::of(minutes(1 + n % 7)).grace(seconds(0)));
+        let counts = windows.emit(EmitStrategy::OnWindowClose).count().to_stream();
+        counts.map(move |_, count| (n.to_string(), count.unwrap_or(0)))
+    });
+    counts.for_each(|counts| counts.to("out"));
+    builder.build().unwrap()
+}
+
+#[tokio::test]
+async fn two_hundred_final_windows_on_one_source_run_and_restart() {
+    for new_builder in [StreamsBuilder::exact, StreamsBuilder::like_kafka_streams] {
+        let mut env = TestEnv::new(&["in", "out"], 1);
+        env.deadline += minutes(2);
+        for (runs, hours_ago) in [4, 3, 2].into_iter().enumerate() {
+            env.write("in", [("ann", 1, ago(hours_ago * HOUR))]);
+            env.run(many_windows(&new_builder(), 200)).await.unwrap();
+            assert_eq!(env.read("out").len(), 200 * runs);
+        }
+    }
+}
+
+#[tokio::test]
+async fn start_up_rejects_a_topology_whose_offset_metadata_can_never_fit() {
+    let mut env = TestEnv::new(&["in", "out"], 1);
+    env.deadline += minutes(2);
+    let topology = many_windows(&StreamsBuilder::exact(), 400);
+    let started = env.app().start_on(env.cluster.clone(), topology).await;
+    let error = started.err().unwrap().to_string();
+    assert!(error.contains("offset.metadata.max.bytes is 4096"), "{error}");
+    let mut admin = env.cluster.admin("operator").unwrap();
+    assert_eq!(admin.topics(env.time_left()).unwrap(), ["in", "out"]);
+}

@@ -129,6 +129,7 @@ impl<'a> Inspector<'a> {
             Unknown::UnsuitableSettings => {
                 facts.unsuitable_settings = Some(topic_settings::unsuitable_settings(session.admin, &topology)?)
             }
+            Unknown::MetadataLimit => facts.metadata_limit = Some(topic_settings::metadata_limit(session.admin)),
             Unknown::Settings(names) => {
                 facts.settings = Some((topics::read(session.admin, names)?, session.timer.now().wall_ms))
             }

@@ -60,6 +60,13 @@ pub(super) fn unsuitable_settings(admin: &mut dyn Admin, topology: &Topology) ->
     Ok(found)
 }
 
+/// Returns the brokers' limit for the metadata of an offset, or `usize::MAX`. The application needs no ACL for this
+/// check, because its first commit reports the same.
+pub(super) fn metadata_limit(admin: &mut dyn Admin) -> usize {
+    let limit = admin.broker_setting("offset.metadata.max.bytes", REQUEST_TIMEOUT);
+    (limit.ok().flatten().and_then(|limit| limit.parse().ok())).unwrap_or(usize::MAX)
+}
+
 /// A record can wait for the bound in event time, and then as long again for its partition to be idle. The other sources
 /// wait with it. They only get a warning, because they may never meet the sorted one.
 fn with_short_retention(admin: &mut dyn Admin, topology: &Topology) -> Vec<String> {

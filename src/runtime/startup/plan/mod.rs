@@ -5,6 +5,7 @@ mod actions;
 mod backfills;
 mod group;
 mod keys;
+mod offset_metadata;
 mod partitioning;
 mod producers;
 mod record;
@@ -128,14 +129,11 @@ pub(super) fn plan(cx: Context<'_>) -> Known<Plan> {
         migrations: Vec::new(),
         moved_stores: Vec::new(),
     };
-    let topic_settings = cx
-        .facts
-        .unsuitable_settings
-        .clone()
-        .ok_or(Unknown::UnsuitableSettings)?;
+    let topic_settings = (cx.facts.unsuitable_settings.clone()).ok_or(Unknown::UnsuitableSettings)?;
     for message in cx.connectors.warnings().chain(topic_settings) {
         plan.add_hazard(ErrorKind::Configuration, message);
     }
+    offset_metadata::check(cx, &mut plan)?;
     declare_existing(&mut plan.description, |topic| partitioning::count_to_keep(cx, topic));
     partitioning::declare_reply_topics(cx, &mut plan);
     partitioning::check_keyed_inputs(cx, &mut plan)?;
