@@ -2,6 +2,7 @@
 
 use std::{
     collections::BTreeSet,
+    sync::atomic::{AtomicUsize, Ordering::Relaxed},
     thread::sleep,
     time::{Duration, Instant},
 };
@@ -167,6 +168,32 @@ async fn punctuations_of_one_task_need_not_fit_into_one_transaction() {
     let topology = report_topology(12, millis(200), || sleep(millis(300)));
     let _app = start_app(exactly_once_builder(&dir), &cluster, topology).await;
     wait_until(|| results(&cluster).len() >= 3).await;
+}
+
+#[tokio::test]
+async fn a_record_that_outlasts_the_transaction_timeout_is_tried_three_times() {
+    static ATTEMPTS: AtomicUsize = AtomicUsize::new(0);
+    let builder = StreamsBuilder::like_kafka_streams();
+    let parts = builder.stream::<String, i64>("in").flat_map_values(|_| 0..2_i64);
+    let slow = |part: &i64| {
+        // The first part has begun the transaction.
+        if *part == 1 {
+            ATTEMPTS.fetch_add(1, Relaxed);
+            sleep(millis(1_500));
+        }
+        "x".repeat(300_000)
+    };
+    parts.map_values(slow).to("out");
+    let (cluster, dir) = (cluster(1, 1, 1), tempdir().unwrap());
+    let app = exactly_once_builder(&dir).transaction_timeout(seconds(1));
+    let app = app.start_on(cluster, builder.build().unwrap()).await.unwrap();
+    wait_until(|| app.error().is_some() || ATTEMPTS.load(Relaxed) > 3).await;
+    assert_eq!(ATTEMPTS.load(Relaxed), 3);
+    let error = app.error().unwrap().to_string();
+    assert!(
+        error.contains("raise transaction_timeout") && error.contains("task 0_0"),
+        "{error}"
+    );
 }
 
 #[cfg(target_os = "linux")]

@@ -2,6 +2,7 @@
 
 mod idle_commit;
 mod overlap;
+mod overruns;
 
 use std::{rc::Rc, sync::atomic::Ordering::SeqCst, time::Duration};
 
@@ -76,6 +77,7 @@ pub(super) struct Committer {
     /// Since when the commit has been waiting for a join.
     waits_since: Option<Duration>,
     aborts_in_a_row: u32,
+    overruns: overruns::Overruns,
     /// Whether the cause of the abort in progress has been logged.
     is_abort_logged: bool,
     /// The member ID and epoch of the last failed commit, if it failed because the group had removed the member.
@@ -114,6 +116,7 @@ impl Committer {
             served_commit_requests: 0,
             waits_since: None,
             aborts_in_a_row: 0,
+            overruns: overruns::Overruns::default(),
             is_abort_logged: false,
             rejected_as: None,
             signature: first_signature(&cx, now),
@@ -320,16 +323,20 @@ impl Committer {
         self.next_commit = now.elapsed + self.cx.config.effective_commit_interval();
         parts.recorder.commit_span = tracing::Span::none();
         let delay = self.describe_delay();
-        let is_throttled = delay.is_some();
-        let long_work = self.describe_long_step(tasks).or(delay);
+        let (is_throttled, is_disrupted) = (delay.is_some(), self.output.take_disruption());
+        let (long_step, gives_up) = self
+            .judge_long_step(tasks, &outcome, is_throttled || is_disrupted, now)
+            .unzip();
+        let long_work = long_step.or(delay);
         let is_abort_logged = std::mem::take(&mut self.is_abort_logged);
-        if self.output.take_disruption() && !is_throttled && !matches!(outcome, Outcome::Ready) {
+        if is_disrupted && !is_throttled && !matches!(outcome, Outcome::Ready) {
             self.limit.excuse();
         }
         match outcome {
             Outcome::Ready => {}
             Outcome::Committed => {
                 self.aborts_in_a_row = 0;
+                self.overruns.committed(now.elapsed);
                 self.output.committed(now.elapsed, tasks.are_all_running());
                 self.limit.committed(now.elapsed);
                 self.idle_commit.committed(now.elapsed);
@@ -366,6 +373,9 @@ impl Committer {
                 if let Some(work) = &long_work {
                     e.message = format!("{}; {work}", e.message);
                 }
+                if let Some(reason) = gives_up.flatten() {
+                    return Err(Error::from(e).after(&reason));
+                }
                 if long_work.is_some() || !is_abort_logged {
                     self.log_abort(&e);
                 }
@@ -380,22 +390,33 @@ impl Committer {
         Ok(())
     }
 
-    /// Describes the longest step since the last commit, if it was slow enough to explain a transaction timeout.
-    fn describe_long_step(&mut self, tasks: &TaskManager) -> Option<String> {
+    /// Describes the longest step since the last commit, if it was slow enough to explain a transaction timeout. Also
+    /// returns why the thread must stop, if that step has timed out too often.
+    fn judge_long_step(
+        &mut self,
+        tasks: &TaskManager,
+        outcome: &Outcome,
+        has_waited: bool,
+        now: Now,
+    ) -> Option<(String, Option<String>)> {
         let (step, timeout) = (
             std::mem::take(&mut self.longest_step),
             self.cx.config.transaction_timeout,
         );
-        let tasks = tasks.running();
-        let (call, location) = tasks
-            .filter_map(|task| task.graph().context().take_longest_call())
-            .max()?;
-        (self.cx.config.exactly_once() && step >= timeout / 2).then(|| {
-            format!(
-                "work that a commit cannot interrupt took {step:.1?}, and its longest function call {call:.1?} ({location}); \
-                 do less for one record or punctuation, or raise transaction_timeout ({timeout:?})"
-            )
-        })
+        let calls = (tasks.running()).filter_map(|task| Some((task.graph().context().take_longest_call()?, task)));
+        let ((call, location), task) = calls.max_by(|(a, _), (b, _)| a.cmp(b))?;
+        if !self.cx.config.exactly_once() || step < timeout / 2 {
+            return None;
+        }
+        let description = format!(
+            "work that a commit cannot interrupt took {step:.1?}, and its longest function call {call:.1?} ({location}); \
+             do less for one record or punctuation, or raise transaction_timeout ({timeout:?})"
+        );
+        // After an outage or a quota, the step has waited for the brokers and may well succeed next time.
+        let is_overrun =
+            step >= timeout && !has_waited && matches!(outcome, Outcome::Aborted(_) | Outcome::Migrated(_));
+        let gives_up = is_overrun.then(|| self.overruns.aborted(task, now.elapsed));
+        Some((description, gives_up.flatten()))
     }
 
     /// Describes the delays by quotas since the last commit, if they were long enough to explain a transaction timeout.
