@@ -27,6 +27,9 @@ pub(crate) struct Coordinator {
     pub(crate) group_id: String,
     pool: Pool,
     address: Option<Address>,
+    /// The broker that the next lookup asks first. A coordinator also stalls while a follower of its partition is silent, and
+    /// a lookup at that follower would outlast the session.
+    former: Option<Address>,
     /// The value of `Directory::rebootstrap_count` when `address` was found.
     rebootstrap_count: u64,
     retry_budget: RetryBudget,
@@ -40,6 +43,7 @@ impl Coordinator {
             group_id: group_id.into(),
             pool,
             address: None,
+            former: None,
             rebootstrap_count: 0,
             retry_budget: RetryBudget::default(),
             backoff: Backoff::BROKER,
@@ -58,6 +62,10 @@ impl Coordinator {
             }
             _ => {
                 sleep_until(self.not_before).await;
+                if let Some(former) = (self.former.take()).filter(|former| !self.pool.directory().has_departed(former))
+                {
+                    self.pool.prefer(&former).await;
+                }
                 let mut found = find_coordinator(&mut self.pool, &self.group_id).await;
                 self.limit_retries(&mut found);
                 let found = found.map_err(as_not_sent)?;
@@ -94,14 +102,13 @@ impl Coordinator {
             Err(error) => error.code,
         };
         if [NOT_SENT, LOST, TIMED_OUT, MALFORMED].contains(&code) {
-            if let Some(address) = self.address.take() {
-                self.pool.close_connection(&address);
-            }
-        } else if coordinator_may_have_moved(code) {
-            self.address = None;
-        } else {
+            self.address
+                .iter()
+                .for_each(|address| self.pool.close_connection(address));
+        } else if !coordinator_may_have_moved(code) {
             return;
         }
+        self.former = self.address.take().filter(|_| code != NOT_SENT);
         self.not_before = Instant::now() + self.backoff.next_delay();
     }
 

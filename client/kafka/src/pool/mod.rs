@@ -81,6 +81,13 @@ impl Pool {
         Err(last_error.unwrap_or_else(|| retry(NOT_SENT, "no broker is known".into())))
     }
 
+    /// Makes this broker the one that [`any_broker`](Self::any_broker) returns, if it can be reached.
+    pub(crate) async fn prefer(&mut self, address: &Address) {
+        if self.connection_to(address).await.is_ok() {
+            self.open.retain(|open, _| open == address);
+        }
+    }
+
     pub(crate) fn close_connection(&mut self, address: &Address) {
         self.open.remove(address);
     }

@@ -38,6 +38,19 @@ fn existing_and_new_clients_work_after_the_only_bootstrap_server_dies() {
     cluster.admin("c").unwrap().topics(LIMIT).unwrap();
 }
 
+/// A request gets no response while a follower of the coordinator's partition is silent.
+#[test]
+fn a_coordinator_is_looked_up_at_the_former_one_first() {
+    let mock = Mock::start(1);
+    let mut group = group(&mock.connect(&[0], &[]));
+    commit(&mut *group).unwrap();
+    mock.state().silent = Some(0);
+    mock.inject(ApiKey::OffsetCommit, Fault::Disconnect);
+    commit(&mut *group).unwrap_err();
+    commit(&mut *group).unwrap();
+    assert_eq!([0, 1].map(|node| mock.count(node, ApiKey::FindCoordinator)), [1, 1]);
+}
+
 #[test]
 fn a_silent_bootstrap_server_delays_only_the_first_client() {
     let mock = Mock::start(1);

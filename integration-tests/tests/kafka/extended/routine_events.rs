@@ -243,6 +243,40 @@ fn output_resumes_soon_after_the_cluster_has_replaced_a_frozen_broker() {
     );
 }
 
+/// The coordinator holds back its responses until the frozen broker has left the in-sync replicas.
+#[test]
+fn a_frozen_follower_of_the_coordinator_ends_no_session() {
+    let (runtime, state) = (Runtime::new().unwrap(), tempfile::tempdir().unwrap());
+    let mut server = KafkaServer::start_with(&ServerConfig::new(2).property("request.timeout.ms", 5_000)).unwrap();
+    let observer = server.observer().unwrap();
+    (["in", "out"].iter()).for_each(|topic| observer.create_topic_on(topic, 1, &[1, 2]).unwrap());
+    // This creates the topic of the offsets. The hash of a name with one letter is that letter.
+    observer.committed("other", "in").unwrap();
+    let leaders = observer.leaders("__consumer_offsets").unwrap();
+    let id = ('a'..='z')
+        .find(|id| leaders[*id as usize % leaders.len()] == 1)
+        .unwrap();
+    let follower = server.bootstrap().split(',').nth(1).unwrap();
+    let app = KafkaStreams::builder(id.to_string()).bootstrap_servers(follower);
+    let app = runtime
+        .block_on(app.state_dir(state.path()).start(exact_counts()))
+        .unwrap();
+    let _feeding = feed(&KafkaCluster::connect(server.bootstrap(), &[]).unwrap());
+    until("the application commits", || app.metrics().commits > 10);
+    server.pause_broker(1).unwrap();
+    until("the broker has left", || {
+        observer.live_brokers().is_ok_and(|live| live == [1])
+    });
+    let commits = app.metrics().commits;
+    until("the application commits again", || app.metrics().commits > commits + 10);
+    let log = std::fs::read_to_string(&server.logs()[0]).unwrap();
+    assert!(
+        log.contains(&format!("Stabilized group {id} ")),
+        "the log has no groups"
+    );
+    assert!(!log.contains("has failed, removing it from the group"));
+}
+
 /// One instance stands in for many. With all endpoints in each assignment, the group would exceed 1 MiB.
 #[test]
 fn a_group_of_132_threads_and_1000_partitions_starts() {
