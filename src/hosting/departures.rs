@@ -29,6 +29,8 @@ pub(crate) enum Contact {
     Stopped(Notice),
 }
 
+/// An instance that has left, how long ago, and its notice.
+pub(crate) type Memory = (Address, Duration, Option<Notice>);
 type ByAddress = BTreeMap<Address, (Instant, Option<Notice>)>;
 
 #[derive(Debug, Default)]
@@ -55,6 +57,26 @@ impl Departures {
         let mut all = self.lock(now);
         if all.contains_key(&notice.address) || members.contains(&notice.address) {
             all.insert(notice.address.clone(), (now, Some(notice)));
+        }
+    }
+
+    /// Returns what [`adopt`](Self::adopt) of another instance needs.
+    pub(crate) fn memories(&self, now: Instant) -> Vec<Memory> {
+        let memory = |(address, (at, notice)): (&Address, &(Instant, Option<Notice>))| {
+            (address.clone(), now.saturating_duration_since(*at), notice.clone())
+        };
+        self.lock(now).iter().map(memory).collect()
+    }
+
+    /// Takes over the departures from before this instance has started. Their ages count from the time of the request, so that
+    /// two instances cannot keep an entry alive by passing it back and forth.
+    pub(crate) fn adopt(&self, memories: Vec<Memory>, members: &BTreeSet<Address>, asked_at: Instant) {
+        let mut all = self.lock(asked_at);
+        for (address, age, notice) in memories.into_iter().filter(|(address, ..)| !members.contains(address)) {
+            if let Some(at) = asked_at.checked_sub(age) {
+                let (_, known) = all.entry(address).or_insert((at, None));
+                *known = known.take().or(notice);
+            }
         }
     }
 
@@ -93,6 +115,16 @@ mod tests {
             ..QueryEndpoint::default()
         };
         ports.iter().map(endpoint).collect()
+    }
+
+    #[test]
+    fn an_instance_that_starts_later_learns_of_a_departure_for_the_rest_of_its_time() {
+        let ([old, new], now) = ([(); 2].map(|()| Departures::default()), Instant::now());
+        old.group_changed(&group(&[1, 2, 3]), &group(&[1]), now);
+        let (later, members) = (now + RETENTION / 2, [1, 3].map(|port| (String::new(), port)).into());
+        new.adopt(old.memories(later), &members, later);
+        assert_eq!(new.unexplained(later), [(String::new(), 2)].into());
+        assert!(new.unexplained(now + RETENTION).is_empty());
     }
 
     #[test]

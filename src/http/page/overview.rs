@@ -54,7 +54,8 @@ pub(super) async fn get(shared: Shared, lag: Arc<LagCache>) -> Result<Response, 
     let running = shared.handle.running()?;
     let queries = &*running.queries;
     let (departures, members) = (&queries.owners.departures, queries.owners.addresses());
-    let mut asked = departures.unexplained(Instant::now());
+    let asked_at = Instant::now();
+    let mut asked = departures.unexplained(asked_at);
     asked.extend(members.iter().cloned());
     asked.retain(|address| Some(address) != queries.address.as_ref());
     let requests = asked.iter().map(|address| with_timeout(status_of(address, queries)));
@@ -70,6 +71,8 @@ pub(super) async fn get(shared: Shared, lag: Arc<LagCache>) -> Result<Response, 
             Ok(mut status) => match serde_json::from_value(status["notice"].take()) {
                 Ok(notice) => contacts.push(Contact::Stopped(notice)),
                 Err(_) => {
+                    let memories = serde_json::from_value(status["departures"].take());
+                    departures.adopt(memories.unwrap_or_default(), &members, asked_at);
                     contacts.push(Contact::Running(address.clone()));
                     others.push((address, json!({ "address": name, "status": status })));
                 }

@@ -57,6 +57,7 @@ pub(super) fn status_json(handle: &StreamsHandle) -> Result<Value, ErrorResponse
         "stall": stall.as_ref().map(ToString::to_string),
         "upstream": stall.is_some_and(|stall| stall.is_caused_upstream()),
         "notice": handle.notice(),
+        "departures": queries.owners.departures.memories(std::time::Instant::now()),
         "waits": waits.collect::<Value>(),
         "disorder": disorder,
         "jitter": jitter,

@@ -15,6 +15,18 @@ const VERDICTS = { fail: "Unhealthy", warn: "Degraded", busy: "Rebalancing", run
 /** @type {(severity: Finding["severity"], title: string, cause?: string) => Finding} */
 const finding = (severity, title, cause = "") => ({ severity, title, cause });
 
+/** How long a task may be on its way, or a broker may restart, before that is a fault. */
+const ROUTINE_MS = 5000;
+/** @type {Map<string, number>} Since when each condition has held. */
+const began = new Map();
+
+/** @type {(condition: string, holds: unknown) => boolean} */
+function persists(condition, holds) {
+  if (!holds) began.delete(condition);
+  else if (!began.has(condition)) began.set(condition, performance.now());
+  return performance.now() - (began.get(condition) ?? Infinity) > ROUTINE_MS;
+}
+
 /** @type {(instance: Instance) => Finding} The title is the state of the instance. */
 export function condition({ status, error }) {
   if (!status) return finding("fail", "unreachable", error);
@@ -69,7 +81,12 @@ function* ofInstances(app) {
   if (app.reporting.some(({ status }) => status.topology !== app.local.topology)) {
     yield finding("warn", "Instances run different topologies", "the graph shows that of this instance");
   }
-  if (app.brokers.error) yield finding("warn", "Offsets are unavailable from the brokers", app.brokers.error);
+}
+
+/** @type {(app: Application) => Generator<Finding>} It comes first, because an outage also blocks the instances. */
+function* ofBrokers({ brokers: { error } }) {
+  const severity = persists("outage", error) ? "warn" : "run";
+  if (error) yield finding(severity, "Offsets are unavailable from the brokers", error);
 }
 
 /** @type {(app: Application) => Generator<Finding>} One stalled task holds all ordered output. Its instance comes first. */
@@ -87,12 +104,13 @@ function* ofTasks(app) {
   /** @param {Task[]} tasks */
   const names = (tasks) => list(tasks.map((task) => task.id));
   const { unknown, behind } = Object.groupBy(app.tasks, (task) => task.state);
+  const isMoving = app.instances.some((instance) => /stopping|rebalancing/.test(condition(instance).title));
+  const areLost = persists("unreported tasks", unknown && !isMoving);
   if (unknown) {
     const allRespond = app.reporting.length === app.instances.length;
     const hint = allRespond ? " (unassigned, or on an instance without application_server)" : "";
-    const isMoving = app.instances.some((instance) => /stopping|rebalancing/.test(condition(instance).title));
     yield finding(
-      isMoving ? "busy" : "warn",
+      areLost ? "warn" : "busy",
       `No instance reports ${plural(unknown.length, "task")}`,
       names(unknown) + hint,
     );
@@ -148,7 +166,7 @@ function* ofLastMinute(app, points) {
 
 /** @type {(app: Application, points: Point[]) => void} */
 export function showHealth(app, points) {
-  const kinds = [ofInstances, ofTasks, ofConnectors, ofLastMinute, ofDisorder, ofWaits];
+  const kinds = [ofBrokers, ofInstances, ofTasks, ofConnectors, ofLastMinute, ofDisorder, ofWaits];
   const all = kinds.flatMap((find) => [...find(app, points)]);
   const findings = Object.keys(VERDICTS).flatMap((severity) => all.filter((found) => found.severity === severity));
   const severity = findings[0]?.severity ?? "run";
