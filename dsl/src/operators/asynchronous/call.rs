@@ -22,6 +22,18 @@ pub struct Call<K, V> {
 
 impl<K, V> Call<K, V> {
     /// Returns the value of the record's last header with this name, such as `traceparent`, unless that is null.
+    ///
+    /// ```
+    /// # use millstream_dsl::internal::millstream;
+    /// use millstream::prelude::*;
+    /// let builder = StreamsBuilder::exact();
+    /// let is_traced = async |call: Call<i64, i64>| Ok::<_, BoxError>(i64::from(call.header("traceparent").is_some()));
+    /// builder.stream("in").map_values_async(is_traced, Async::named("traced")).to("out");
+    /// let driver = TopologyTestDriver::new(&builder.build()?)?;
+    /// driver.input::<i64, i64>("in", I64Serde, I64Serde)?.header("traceparent", "00-4bf9").pipe(7, 0)?;
+    /// assert_eq!(driver.read::<i64, i64>("out")?, [(7, 1)]);
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
     pub fn header(&self, name: &str) -> Option<&[u8]> {
         self.headers.iter().rfind(|(own, _)| own == name)?.1.as_deref()
     }
