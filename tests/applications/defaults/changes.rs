@@ -154,6 +154,49 @@ async fn records_in_a_repartition_topic_keep_their_encoding() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn an_operator_moves_across_a_repartition_topic_only_while_that_is_empty() {
+    let site = Site::new(1);
+    let topology = |filters_first: bool| {
+        super::build(StreamsBuilder::like_kafka_streams(), |builder| {
+            let (payments, topic) = (builder.stream::<String, i64>("payments"), Repartitioned::named("cents"));
+            match filters_first {
+                false => payments.repartition_with(topic).filter(|_, n| n % 2 == 0).to("out"),
+                true => payments.filter(|_, n| n % 2 == 0).repartition_with(topic).to("out"),
+            }
+        })
+    };
+    site.run(topology(false)).await.unwrap();
+    site.write("shop-cents-repartition", [5, 6].map(|n| (card(0), n, now())));
+    let error = site.run(topology(true)).await.unwrap_err();
+    assert_says(&error, "may have moved across the topic shop-cents-repartition");
+    site.run(topology(false)).await.unwrap();
+    site.run(topology(true)).await.unwrap();
+    assert_eq!(site.output(), [6]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_added_operator_inherits_no_rows_of_a_removed_one() {
+    for (source, output) in [("customers", "out"), ("refunds", "other")] {
+        let site = Site::new(1);
+        let topology = |branch: Option<(&str, &str)>| {
+            exact(|builder| {
+                let count = |source| builder.stream::<String, i64>(source).group_by_key().count();
+                drop(count("payments"));
+                branch.inspect(|(source, output)| count(source).to_stream().to(*output));
+            })
+        };
+        site.write("refunds", [(card(0), 1, now())]);
+        site.run(topology(Some(("refunds", "out")))).await.unwrap();
+        site.run(topology(None)).await.unwrap();
+        let error = site.run(topology(Some((source, output)))).await.unwrap_err();
+        assert_says(&error, "it would get the rows of that removed operator");
+        site.write("refunds", [(card(0), 1, now())]);
+        site.run(topology(Some(("refunds", "out")))).await.unwrap();
+        assert_eq!(site.output(), [1, 2], "the same operator may return");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_store_cannot_change_its_encoding() {
     let site = Site::new(1);
     let run = async |define: fn(KStream<String, i64>)| site.run(exact(|b| define(b.stream("payments")))).await;
@@ -286,6 +329,25 @@ async fn a_port_with_one_more_operator_is_rejected_until_it_keeps_the_names() {
         .await
         .unwrap();
     assert_eq!(site.output(), [20, 21]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_port_with_one_store_more_or_fewer_is_rejected() {
+    let topology = |outputs: &[&str]| {
+        super::build(StreamsBuilder::like_kafka_streams(), |builder| {
+            let cards = builder.stream::<String, i64>("payments").group_by_key();
+            outputs.iter().for_each(|topic| cards.count().to_stream().to(*topic));
+        })
+    };
+    for (java, port) in [(&["out"][..], &["other", "out"][..]), (&["other", "out"], &["out"])] {
+        let site = Site::new(1);
+        site.write("payments", [(card(0), 1, now())]);
+        site.run_as(classic(&site), topology(java)).await.unwrap();
+        delete_manifest(&site, "shop");
+        let error = site.run_as(classic(&site), topology(port)).await.unwrap_err();
+        assert_says(&error, "take over with the same operators");
+        site.run_as(classic(&site), topology(java)).await.unwrap();
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -55,7 +55,15 @@ pub(super) fn record_manifest(review: &Review<'_>, plan: &mut Plan) -> Known {
     for (name, store) in old.stores.clone() {
         if store.changelog.is_some() && !new.stores.contains_key(&name) {
             let offsets = input_offset_sum(facts, &store)?;
-            retired.insert(name, Retired { store, offsets });
+            let identity = old.numbered.get(&name).cloned();
+            retired.insert(
+                name,
+                Retired {
+                    store,
+                    offsets,
+                    identity,
+                },
+            );
         }
     }
     // A store is *retired* if it was removed while its changelog still has rows. A store that is added again

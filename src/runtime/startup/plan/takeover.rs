@@ -3,10 +3,15 @@
 //! Only the names of its internal topics say what that application has stored. A port with one more operator has other
 //! generated names, and would start empty beside them.
 
+use std::collections::BTreeSet;
+
 use super::{Plan, changed, format_list, review::Review, risks};
 use crate::{
     cluster::TopicPartition,
-    dsl::internal::manifest::{self, Changelog, EMITTED, Manifest, Risk, Shift},
+    dsl::internal::{
+        IntoOrdered,
+        manifest::{self, Changelog, EMITTED, Manifest, Risk, Shift, Store, without_numbers},
+    },
     runtime::startup::facts::{Counted, Known, Unknown},
     task::Lineage,
 };
@@ -60,8 +65,36 @@ pub(super) fn check(review: &Review<'_>, plan: &mut Plan) -> Known {
                 .push(changed(message).store(store).advised(OVERRIDE_ADVICE));
         }
     }
+    if plan.rejections.is_empty() {
+        check_numbers(review, plan, existing)?;
+    }
     if !plan.rejections.is_empty() {
         plan.keep_names = Shift::between(&old, review.new).call();
+    }
+    Ok(())
+}
+
+/// Rejects a port with more or fewer unnamed stores of one kind. Their numbers may then have passed to other operators.
+fn check_numbers(review: &Review<'_>, plan: &mut Plan, existing: &BTreeSet<String>) -> Known {
+    let facts = review.cx.facts;
+    let used = (review.new.stores.values().filter_map(Store::changelog_topic)).into_set();
+    let unused = existing.iter().filter(|topic| !used.contains(topic));
+    for odd in unused.chain(used.iter().copied().filter(|topic| !existing.contains(*topic))) {
+        let Some(kind) = without_numbers(odd) else { continue };
+        for inherited in used
+            .iter()
+            .filter(|topic| without_numbers(topic).as_ref() == Some(&kind))
+        {
+            if facts.has_records(Some(inherited))? && (used.contains(odd) || facts.has_records(Some(odd))?) {
+                let message = format!(
+                    "only one of this topology and the earlier application has {odd}, so the rows in {inherited} may belong to \
+                     another operator. Remedy: take over with the same operators, and change them in a later deployment; \
+                     delete a topic that was obsolete before"
+                );
+                plan.rejections.push(changed(message).advised(OVERRIDE_ADVICE));
+                return Ok(());
+            }
+        }
     }
     Ok(())
 }

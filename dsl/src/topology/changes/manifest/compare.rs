@@ -113,7 +113,10 @@ pub fn compare(old: &Manifest, new: &Manifest) -> Vec<Change> {
         match (old.stores.get(name), old.retired.get(name)) {
             (Some(before), _) => add(name, named_store.changes_since(before, new.ordered)),
             (None, Some(retired)) if store.changelog.is_some() => {
-                add(name, vec![named_store.readded_store_change()]);
+                add(
+                    name,
+                    vec![named_store.readded_store_change(new.reason_against_return(name, retired))],
+                );
                 add(name, named_store.changes_since(&retired.store, new.ordered));
             }
             (None, _) => add(name, vec![named_store.addition_change(old)]),
@@ -154,6 +157,7 @@ pub fn compare(old: &Manifest, new: &Manifest) -> Vec<Change> {
     }
     changes.extend(needed_values(old, new));
     changes.extend(misread_topics(old, new));
+    changes.extend(crossed_topics(old, new));
     changes.extend(builder_change(old, new));
     changes
 }
@@ -187,6 +191,24 @@ fn misread_topics<'a>(old: &'a Manifest, new: &'a Manifest) -> impl Iterator<Ite
                 DRAIN,
             ),
         })
+    })
+}
+
+fn crossed_topics<'a>(old: &'a Manifest, new: &'a Manifest) -> impl Iterator<Item = Change> + 'a {
+    let topics = old.topic_sides.iter();
+    let crossed = topics.filter(|(topic, before)| {
+        new.topic_sides
+            .get(*topic)
+            .is_some_and(|now| before.have_exchanged(now))
+    });
+    crossed.map(|(topic, _)| Change {
+        name: topic.clone(),
+        what: format!("an operator may have moved across the topic {topic}"),
+        verdict: rejected(
+            Risk::RecordsInFlight,
+            "its unprocessed records would pass that operator twice or not at all",
+            format!("{DRAIN}; or, for two unrelated operators, use two deployments"),
+        ),
     })
 }
 
@@ -384,13 +406,18 @@ impl NamedStore<'_> {
         }
     }
 
-    fn readded_store_change(&self) -> (String, Verdict) {
+    /// `passing` says why the name now belongs to another operator, if it does.
+    fn readded_store_change(&self, passing: Option<String>) -> (String, Verdict) {
+        let topic = self.store.changelog_topic().map_or("", String::as_str);
+        let remedy = format!("give it a new name, or discard the rows by deleting the topic {topic}");
+        if let Some(reason) = passing {
+            let verdict = rejected(Risk::Conflict, "it would get the rows of that removed operator", remedy);
+            return (format!("the generated name {} {reason}", self.name), verdict);
+        }
         let risk = match self.kind().and_then(Kind::pending_work) {
             Some(_) => Risk::PendingRows,
             None => Risk::Rows,
         };
-        let topic = self.store.changelog_topic().map_or("", String::as_str);
-        let remedy = format!("give it a new name, or discard the rows by deleting the topic {topic}");
         let verdict = rejected(risk, "its rows may not match the input that has been processed", remedy);
         (format!("{self} was removed earlier, and returns"), verdict)
     }

@@ -6,7 +6,9 @@ use std::collections::BTreeSet;
 
 use millstream_state::StoreKind;
 
-use super::{Changelog, Encodings, Kind, Manifest, Partitioner, Setting, Settings, Store, shift::Identity};
+use super::{
+    Changelog, Encodings, Kind, Manifest, Partitioner, Setting, Settings, Store, shift::Identity, sides::Sides,
+};
 use crate::{
     ordered::IntoOrdered,
     topology::{
@@ -42,9 +44,13 @@ pub fn manifest_of(topology: &Topology, application_id: &str) -> Manifest {
         }
     }
     for topic in data.analysis.repartition_topics().values() {
+        let readers = Vec::from_iter(topic_readers(&data.nodes, &TopicRef::Internal(topic.clone())));
+        let before = readers.iter().flat_map(|n| with_upstream(&data.nodes, *n)).into_set();
+        let after = with_reachable(readers.clone(), |n| children(&data.nodes, n));
+        let sides = Sides::of(&data.nodes, before.iter().copied(), after);
+        manifest.topic_sides.insert(topic.full_name(application_id), sides);
         if without_numbers(&topic.name).is_some() {
-            let readers = Vec::from_iter(topic_readers(&data.nodes, &TopicRef::Internal(topic.clone())));
-            let upstream = topics_read(&data.nodes, readers.iter().flat_map(|n| with_upstream(&data.nodes, *n)));
+            let upstream = topics_read(&data.nodes, before);
             let sources = full_topic_names(upstream.iter().filter(|topic| !is_internal(topic)), application_id);
             let name = topic.full_name(application_id);
             let identity = identity(data, &name, sources, readers);

@@ -4,6 +4,7 @@ mod compare;
 mod declare;
 mod settings;
 mod shift;
+mod sides;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -92,6 +93,9 @@ pub struct Manifest {
     /// By repartition topic.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub topic_encodings: BTreeMap<String, Encodings>,
+    /// By repartition topic.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub topic_sides: BTreeMap<String, sides::Sides>,
     /// Removed stores whose changelogs still exist.
     pub retired: BTreeMap<String, Retired>,
     /// The text of `Topology::describe`, in an exported manifest.
@@ -211,6 +215,9 @@ pub struct Retired {
     pub store: Store,
     /// The sum of the committed offsets of its sources when it was removed.
     pub offsets: i64,
+    /// If its name has a number. Earlier releases have not recorded it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub identity: Option<shift::Identity>,
 }
 
 /// The reason why a text is not a usable manifest.
@@ -261,6 +268,7 @@ impl Manifest {
             && self.exact == other.exact
             && self.numbered == other.numbered
             && self.topic_encodings == other.topic_encodings
+            && self.topic_sides == other.topic_sides
     }
 
     /// Returns the manifest without encodings and identities, as releases up to 8dcc7d3c have recorded the same topology.
@@ -269,6 +277,7 @@ impl Manifest {
         let mut outline = self.clone();
         outline.numbered.clear();
         outline.topic_encodings.clear();
+        outline.topic_sides.clear();
         outline.stores.values_mut().for_each(|store| store.encodings = None);
         outline
     }

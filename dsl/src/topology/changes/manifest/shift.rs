@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use super::Manifest;
+use super::{Manifest, Retired, Store};
 use crate::{
     ordered::IntoOrdered,
     topology::kept_names::{keep_names_call, without_numbers},
@@ -24,6 +24,13 @@ pub struct Identity {
 }
 
 impl Identity {
+    fn of_unrecorded(store: Option<&Store>) -> Self {
+        Self {
+            sources: (store.map(|store| store.sources.clone())).filter(|sources| !sources.is_empty()),
+            ..Self::default()
+        }
+    }
+
     fn compares(&self, other: &Self, holds: fn(&BTreeSet<String>, &BTreeSet<String>) -> bool) -> bool {
         let both = [(&self.sources, &other.sources), (&self.outputs, &other.outputs)];
         (both.iter()).all(|(own, theirs)| own.as_ref().zip(theirs.as_ref()).is_none_or(|(a, b)| holds(a, b)))
@@ -47,6 +54,14 @@ impl Identity {
         let parts = [(" from ", list(&self.sources)), (" to ", list(&self.outputs))];
         let known = parts.iter().filter(|(_, topics)| !topics.is_empty());
         known.flat_map(|(word, topics)| [*word, topics]).collect()
+    }
+
+    fn describe_passing(&self, new: &Self) -> String {
+        let (was, is) = (self.describe(), new.describe());
+        match self.has_same_topics(new) {
+            true => format!("may have passed to another operator, because several of its kind lead{is}"),
+            false => format!("belonged to an operator{was}, and now belongs to one{is}"),
+        }
     }
 }
 
@@ -164,21 +179,20 @@ impl<'a> Shift<'a> {
 fn reasons<'a>(before: &[Resource<'a>], after: &[Resource<'a>]) -> BTreeMap<&'a String, String> {
     let reason = |old: &Resource<'a>| {
         let new = after.iter().find(|new| new.name == old.name)?;
-        let (was, is) = (old.identity.describe(), new.identity.describe());
-        let reason = match old.identity.has_same_topics(&new.identity) {
-            true => format!("may have passed to another operator, because several of its kind lead{is}"),
-            false => format!("belonged to an operator{was}, and now belongs to one{is}"),
-        };
-        Some((old.name, reason))
+        Some((old.name, old.identity.describe_passing(&new.identity)))
     };
     before.iter().filter_map(reason).into_map()
 }
 
 impl Manifest {
+    /// Says why the generated name of a removed store now belongs to another operator, if it does.
+    pub(super) fn reason_against_return(&self, name: &str, retired: &Retired) -> Option<String> {
+        let new = self.numbered.get(name).filter(|new| new.generated.is_some())?;
+        let old = (retired.identity.clone()).unwrap_or_else(|| Identity::of_unrecorded(Some(&retired.store)));
+        (!old.has_same_topics(new)).then(|| old.describe_passing(new))
+    }
+
     fn identity(&self, name: &str) -> Identity {
-        self.numbered.get(name).cloned().unwrap_or_else(|| Identity {
-            sources: (self.stores.get(name).map(|store| store.sources.clone())).filter(|sources| !sources.is_empty()),
-            ..Identity::default()
-        })
+        (self.numbered.get(name).cloned()).unwrap_or_else(|| Identity::of_unrecorded(self.stores.get(name)))
     }
 }
