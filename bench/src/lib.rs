@@ -1,11 +1,17 @@
 //! Code shared by the benchmark programs.
 pub mod bids;
+pub mod broker;
 pub mod digest;
 pub mod input;
+pub mod process;
 pub mod recommendations;
 pub mod usage;
 
-use std::time::{Duration, Instant};
+use std::{
+    io::{Read, Write},
+    net::TcpStream,
+    time::{Duration, Instant},
+};
 
 pub use millstream::prelude::BoxError;
 
@@ -52,4 +58,16 @@ pub fn percentiles<const N: usize>(mut latencies: Vec<Duration>, percents: [usiz
     latencies.sort_unstable();
     let last = latencies.len().checked_sub(1)?;
     Some(percents.map(|percent| latencies[last * percent / 100].as_secs_f64()))
+}
+
+/// Returns whether a GET request to a port on loopback gets the status 200 and its whole body.
+pub fn http_succeeds(port: u16, path: &str, timeout: Duration) -> bool {
+    let get = || {
+        let (mut stream, mut status) = (TcpStream::connect(("127.0.0.1", port))?, [0; 12]);
+        stream.set_read_timeout(Some(timeout))?;
+        stream.write_all(format!("GET {path} HTTP/1.0\r\nHost: 127.0.0.1\r\n\r\n").as_bytes())?;
+        stream.read_exact(&mut status)?;
+        stream.read_to_end(&mut Vec::new()).map(|_| status.ends_with(b" 200"))
+    };
+    get().unwrap_or(false)
 }

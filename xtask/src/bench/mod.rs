@@ -63,6 +63,8 @@ enum Benchmark {
     Drill(ForwardedArguments),
     /// The CPU time and latency of `StreamsBuilder::exact()` compared with `like_kafka_streams()`.
     Exact(ForwardedArguments),
+    /// Whether ten times the size costs ten times the CPU time, within `memory_bytes`, for each operator and store.
+    Growth(ForwardedArguments),
     /// The time from a request to its committed reply, with `commit_when_idle` and on Kafka Streams.
     Latency(ForwardedArguments),
     /// Recommendation lists by query from two instances, one of which is killed.
@@ -104,6 +106,7 @@ pub(crate) fn run(options: &Options) -> Result {
             run::run(cargo_on_workspace("build").args(["--bin", "exact"]))?;
             run::run(built_program("exact").args(arguments))
         }
+        Some(Benchmark::Growth(ForwardedArguments { arguments })) => growth(arguments),
         Some(Benchmark::Lists(ForwardedArguments { arguments })) => {
             prerequisites::ensure(&[Need::Compiler, Need::Make, Need::Libclang, Need::Java, Need::Maven])?;
             run::run(program_for_comparisons("lists")?.args(arguments))
@@ -125,6 +128,16 @@ pub(crate) fn run(options: &Options) -> Result {
         Some(Benchmark::Build(options)) => build_time::run(options),
         None => run_criterion(&options.arguments),
     }
+}
+
+/// It measures ratios, so it uses the build of the tests, with the same light optimisation for the client and the jobs.
+fn growth(arguments: &[String]) -> Result {
+    prerequisites::ensure(&[Need::Compiler, Need::Make, Need::Libclang, Need::Java, Need::Maven])?;
+    let mut cargo = workspace::test_build("build", &["millstream-bench"]);
+    for package in ["millstream-kafka", "millstream-bench"] {
+        cargo.arg(format!("--config=profile.dev.package.{package}.opt-level=1"));
+    }
+    run::run(Build::of(cargo.arg("--bin=growth"))?.binary("growth")?.args(arguments))
 }
 
 fn with_kafka_streams(name: &str, suite: Option<&str>, forwarded: &ForwardedArguments) -> Result {

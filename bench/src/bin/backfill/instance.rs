@@ -1,14 +1,15 @@
-//! One instance in a child process. The parent sends one command per line, and the child replies to each with one line.
+//! One instance in a child process.
 use std::{
-    io::{BufRead, BufReader, Write},
     path::PathBuf,
-    process::{Child, ChildStdout, Command, Stdio},
     time::{Duration, Instant},
 };
 
 use clap::ValueEnum;
 use millstream::prelude::*;
-use millstream_bench::usage::{Usage, peak_mib};
+use millstream_bench::{
+    process::{self, Process},
+    usage::{Usage, peak_mib},
+};
 
 use crate::rows::{Engine, ROWS, Row};
 
@@ -77,8 +78,8 @@ pub(crate) fn serve(settings: &Settings) -> Result<(), BoxError> {
     let app = runtime.block_on(app.start(topology(settings, row)?))?;
     handle.pause()?;
     let mut cpu_before = 0.0;
-    for command in std::io::stdin().lines() {
-        let reply = match command?.as_str() {
+    process::serve(|command| {
+        Ok(match command {
             "join" => wait_until(&app, || app.metrics().tasks_restored > 0 && handle.is_ready()).map(|()| 0.0)?,
             "resume" => {
                 cpu_before = Usage::of(std::process::id())?.cpu_s;
@@ -94,53 +95,21 @@ pub(crate) fn serve(settings: &Settings) -> Result<(), BoxError> {
                 let commits = app.metrics().commits;
                 wait_until(&app, || app.metrics().commits > commits).map(|()| 0.0)?
             }
-        };
-        writeln!(std::io::stdout(), "{reply}")?;
-    }
+        })
+    })?;
     Ok(runtime.block_on(app.close(CloseOptions::default()))?)
 }
 
-/// The parent's handle to an instance in a child process. Dropping it sends SIGKILL.
-pub(crate) struct Instance(Child, BufReader<ChildStdout>);
-
-impl Instance {
-    pub(crate) fn start(settings: &Settings, number: usize) -> Result<Self, BoxError> {
-        let mut child = Command::new(std::env::current_exe()?)
-            .args(["instance", &settings.bootstrap, &settings.id, &settings.input])
-            .arg(settings.state.join(number.to_string()))
-            .arg(&settings.row)
-            .arg(settings.engine.to_possible_value().ok_or("unnamed engine")?.get_name())
-            .stdin(Stdio::piped())
-            .stdout(Stdio::piped())
-            .spawn()?;
-        let replies = BufReader::new(child.stdout.take().ok_or("no standard output")?);
-        Ok(Self(child, replies))
-    }
-
-    /// Sends a command and returns the reply. A numeric command waits until that many records are processed and
-    /// committed.
-    pub(crate) fn call(&mut self, command: &str) -> Result<f64, BoxError> {
-        writeln!(self.0.stdin.as_mut().ok_or("no standard input")?, "{command}")?;
-        let mut reply = String::new();
-        self.1.read_line(&mut reply)?;
-        reply
-            .trim()
-            .parse()
-            .map_err(|_| format!("an instance failed at `{command}`").into())
-    }
-
-    pub(crate) fn close(mut self) -> Result<(), BoxError> {
-        // `wait` closes standard input.
-        if self.0.wait()?.success() {
-            Ok(())
-        } else {
-            Err("an instance failed to close".into())
-        }
-    }
-}
-
-impl Drop for Instance {
-    fn drop(&mut self) {
-        self.0.kill().and_then(|()| self.0.wait()).ok();
-    }
+/// Starts a child. A numeric command makes it wait until that many records are processed and committed.
+pub(crate) fn start(settings: &Settings, number: usize) -> Result<Process, BoxError> {
+    let Settings {
+        bootstrap,
+        id,
+        input,
+        row,
+        ..
+    } = settings;
+    let engine = settings.engine.to_possible_value().ok_or("unnamed engine")?;
+    let state = settings.state.join(number.to_string()).display().to_string();
+    Process::start([bootstrap, id, input, &state, row, engine.get_name()])
 }

@@ -9,10 +9,11 @@ use std::{process::Command, time::Instant};
 
 use clap::{Parser, Subcommand};
 use millstream::{cluster::StartOffset, prelude::*};
+use millstream_bench::process::Process;
 use millstream_test_broker::{JvmCluster, ServerConfig, kafka_streams_libs};
 
 use input::Counts;
-use instance::{Instance, Settings};
+use instance::Settings;
 use report::{Costs, Run};
 use rows::{Engine, ROWS, Row};
 
@@ -122,7 +123,7 @@ fn run_on_kafka_streams(settings: &Settings, row: &Row) -> Result<(), BoxError> 
     }
 }
 
-fn call_all(instances: &mut [Instance], command: &str) -> Result<Vec<f64>, BoxError> {
+fn call_all(instances: &mut [Process], command: &str) -> Result<Vec<f64>, BoxError> {
     instances.iter_mut().map(|instance| instance.call(command)).collect()
 }
 
@@ -133,7 +134,7 @@ fn run_on_millstream(
     expected: &mut Counts,
 ) -> Result<Costs, BoxError> {
     let mut instances = (0..row.instances)
-        .map(|number| Instance::start(settings, number))
+        .map(|number| instance::start(settings, number))
         .collect::<Result<Vec<_>, _>>()?;
     call_all(&mut instances, "join")?;
     call_all(&mut instances, "resume")?;
@@ -145,7 +146,7 @@ fn run_on_millstream(
         victim.call(&(row.records() / 20).to_string())?;
         drop(victim);
         costs.lag_at_kill = Some(instances[0].call("lag")?);
-        let mut successor = Instance::start(settings, instances.len())?;
+        let mut successor = instance::start(settings, instances.len())?;
         successor.call("resume")?;
         instances.push(successor);
     }
@@ -161,7 +162,7 @@ fn run_on_millstream(
     costs.seconds = start.elapsed().as_secs_f64();
     costs.cpu_s = call_all(&mut instances, "cpu")?.iter().sum();
     costs.peak_mib = call_all(&mut instances, "memory")?.into_iter().fold(0.0, f64::max);
-    instances.into_iter().try_for_each(Instance::close)?;
+    instances.iter_mut().try_for_each(Process::close)?;
     Ok(costs)
 }
 

@@ -1,7 +1,5 @@
 //! Asks the instances that a load balancer would choose for ten totals a second.
 use std::{
-    io::{Read, Write},
-    net::TcpStream,
     sync::{
         Arc, Mutex, PoisonError,
         atomic::{AtomicU64, Ordering::Relaxed},
@@ -20,14 +18,7 @@ pub(crate) type Ports = Arc<Mutex<Vec<u16>>>;
 
 /// Returns whether the response is 200 and comes in time.
 pub(crate) fn succeeds(port: u16, path: &str) -> bool {
-    let get = || {
-        let (mut stream, mut status) = (TcpStream::connect(("127.0.0.1", port))?, [0; 12]);
-        stream.set_read_timeout(Some(TIMEOUT))?;
-        stream.write_all(format!("GET {path} HTTP/1.0\r\nHost: 127.0.0.1\r\n\r\n").as_bytes())?;
-        stream.read_exact(&mut status)?;
-        stream.read_to_end(&mut Vec::new()).map(|_| status.ends_with(b" 200"))
-    };
-    get().unwrap_or(false)
+    millstream_bench::http_succeeds(port, path, TIMEOUT)
 }
 
 /// The numbers of failed lookups and of all. The lookups end when this is dropped.

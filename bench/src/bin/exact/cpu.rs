@@ -66,7 +66,7 @@ pub(crate) fn write_backlog(harness: &mut Harness, options: &Options) -> Result<
         ("linger.ms", "1000"),
     ];
     let properties = properties.map(|(name, value)| (name.to_owned(), value.to_owned()));
-    let cluster = KafkaCluster::connect(&harness.broker.bootstrap(), &properties)?;
+    let cluster = KafkaCluster::connect(&harness.bootstrap(), &properties)?;
     let mut writer = cluster.writer::<i64, Vec<u8>>(&topic, I64Serde, BytesSerde)?;
     // Even the largest backlog ends in the past.
     let bids = Data::Bids.generate(options.records, UNIX_EPOCH.elapsed()?.as_secs() * 1_000 - 2 * HOUR);

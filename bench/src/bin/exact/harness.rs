@@ -1,13 +1,11 @@
-//! Starts the broker, and a new application for each run.
-use std::time::{Duration, Instant};
-
-use millstream::{
-    cluster::{Cluster, TopicInfo},
-    partition_of,
-    prelude::*,
+//! Starts a new application for each run.
+use std::{
+    ops::{Deref, DerefMut},
+    time::{Duration, Instant},
 };
-use millstream_bench::BROKER_HEAP;
-use millstream_test_broker::{JvmCluster, ServerConfig};
+
+use millstream::{partition_of, prelude::*};
+use millstream_bench::broker::Broker;
 use tempfile::TempDir;
 use tokio::runtime::Runtime;
 
@@ -26,28 +24,30 @@ pub(crate) enum Commits {
 }
 
 pub(crate) struct Harness {
-    pub(crate) cluster: KafkaCluster,
-    pub(crate) broker: JvmCluster,
+    broker: Broker,
     quiet_partitions: i32,
-    names_used: u32,
+}
+
+impl Deref for Harness {
+    type Target = Broker;
+
+    fn deref(&self) -> &Broker {
+        &self.broker
+    }
+}
+
+impl DerefMut for Harness {
+    fn deref_mut(&mut self) -> &mut Broker {
+        &mut self.broker
+    }
 }
 
 impl Harness {
     pub(crate) fn start(quiet_partitions: i32) -> Result<Self, BoxError> {
-        let config = ServerConfig::new(1)
-            .for_measuring()
-            // Delay the first assignment, so that an application can be paused before it receives tasks.
-            .property("group.streams.initial.rebalance.delay.ms", 200)
-            .property("group.streams.assignment.interval.ms", 0)
-            .property("group.streams.min.heartbeat.interval.ms", 300)
-            .property("group.streams.heartbeat.interval.ms", 300);
-        let heap = BROKER_HEAP.into_iter().map(str::to_owned);
-        let broker = JvmCluster::start(&heap.fold(config, ServerConfig::jvm_option))?;
+        let broker = Broker::start()?;
         Ok(Self {
-            cluster: KafkaCluster::connect(&broker.bootstrap(), &[])?,
             broker,
             quiet_partitions,
-            names_used: 0,
         })
     }
 
@@ -60,29 +60,9 @@ impl Harness {
         key
     }
 
-    pub(crate) fn unique_name(&mut self, kind: &str) -> String {
-        self.names_used += 1;
-        format!("{kind}-{:04}", self.names_used)
-    }
-
     /// Creates a topic with this `message.timestamp.type`.
     pub(crate) fn create_topic(&mut self, timestamps: &str) -> Result<String, BoxError> {
-        self.create_topic_with(("message.timestamp.type", timestamps))
-    }
-
-    /// Returns the name of the topic once the broker lists it.
-    pub(crate) fn create_topic_with(&mut self, setting: (&str, &str)) -> Result<String, BoxError> {
-        let (name, start) = (self.unique_name("topic"), Instant::now());
-        let mut admin = self.cluster.admin("exact")?;
-        let topic = TopicInfo::new(&name, PARTITIONS, -1, &[setting]);
-        admin.create_topics(&[topic], TIMEOUT)?;
-        while !admin.topics(TIMEOUT)?.contains(&name) {
-            if start.elapsed() > TIMEOUT {
-                return Err(format!("the broker does not list the new topic {name}").into());
-            }
-            std::thread::sleep(millis(10));
-        }
-        Ok(name)
+        self.new_topic(PARTITIONS, &[("message.timestamp.type", timestamps)])
     }
 
     /// Returns an application that has its tasks, and has processed nothing.

@@ -1,9 +1,5 @@
 //! Measures how the pause of a promotion and the memory of a version depend on the size of an output table.
-use std::{
-    io::{BufRead, BufReader, Write},
-    process::{Child, Command, Stdio},
-    time::{Duration, Instant},
-};
+use std::time::{Duration, Instant};
 
 use clap::Args;
 use millstream::{dsl::topology::Risk, internal::versions, prelude::*, versions::Promotion};
@@ -11,6 +7,7 @@ use millstream_bench::{
     digest::{Digest, Output},
     input::random,
     median, median_and_range,
+    process::{self, Process},
     usage::peak_mib,
 };
 use tokio::runtime::Runtime;
@@ -67,17 +64,14 @@ impl Instance {
             app = app.follow(live);
         }
         let app = runtime.block_on(app.start(builder.build()?))?;
-        for _ in std::io::stdin().lines() {
-            runtime.block_on(app.until_caught_up(LIMIT))?;
-            println!();
-        }
+        process::serve(|_| Ok(runtime.block_on(app.until_caught_up(LIMIT)).map(|()| 0.0)?))?;
         Ok(runtime.block_on(app.close(CloseOptions::default()))?)
     }
 }
 
 struct Version {
     id: String,
-    process: Child,
+    process: Process,
 }
 
 impl Version {
@@ -87,31 +81,23 @@ impl Version {
         live: Option<&Self>,
         memory_mib: usize,
     ) -> Result<Self, BoxError> {
-        let (id, mut command) = (harness.unique_name("app"), Command::new(std::env::current_exe()?));
-        command.args(["instance", &harness.broker.bootstrap(), &id, &memory_mib.to_string()]);
-        command
-            .args(topics)
-            .args(live.map(|live| format!("--follow={}", live.id)));
-        let process = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;
+        let id = harness.unique_name("app");
+        let follow = live.map(|live| format!("--follow={}", live.id));
+        let settings = [harness.bootstrap(), id.clone(), memory_mib.to_string()];
+        let process = Process::start(settings.iter().chain(topics).chain(&follow))?;
         let mut version = Self { id, process };
         version.catch_up().map(|()| version)
     }
 
     fn catch_up(&mut self) -> Result<(), BoxError> {
-        let pipes = self.process.stdin.as_mut().zip(self.process.stdout.as_mut());
-        let (input, output) = pipes.ok_or("the instance has no pipes")?;
-        writeln!(input)?;
-        match BufReader::new(output).read_line(&mut String::new())? {
-            0 => Err(format!("{} has stopped", self.id).into()),
-            _ => Ok(()),
-        }
+        self.process.call("catch up").map(drop)
     }
 }
 
 impl Drop for Version {
     fn drop(&mut self) {
-        // This closes its input first.
-        self.process.wait().ok();
+        // A killed instance would leave its state directory behind.
+        self.process.close().ok();
     }
 }
 
@@ -131,7 +117,7 @@ impl Service {
             harness.create_topic("LogAppendTime")?,
             harness.create_topic("CreateTime")?,
             harness.create_topic("LogAppendTime")?,
-            harness.create_topic_with(("cleanup.policy", "compact"))?,
+            harness.new_topic(crate::PARTITIONS, &[("cleanup.policy", "compact")])?,
         ];
         let mut writer = harness
             .cluster

@@ -1,11 +1,9 @@
 //! The instance that is killed, as a child process.
-use std::{
-    path::PathBuf,
-    process::{Child, Command, Stdio},
-};
+use std::path::{Path, PathBuf};
 
 use clap::Args;
 use millstream::{http::HttpService, prelude::*};
+use millstream_bench::process::Process;
 use millstream_test_broker::free_ports;
 
 use crate::NAME;
@@ -40,27 +38,7 @@ pub(crate) async fn serve(settings: &Settings) -> Result<(), BoxError> {
     Ok(app.run(builder.build()?, CloseOptions::default()).await?)
 }
 
-/// Dropping it kills the process.
-pub(crate) struct Instance {
-    child: Child,
-    _state: tempfile::TempDir,
-}
-
-impl Instance {
-    pub(crate) fn start(bootstrap: &str) -> Result<Self, BoxError> {
-        let (port, state) = (free_ports(1)?[0], tempfile::tempdir()?);
-        let child = Command::new(std::env::current_exe()?)
-            .args(["instance", bootstrap, "pod-1", &port.to_string()])
-            .arg(state.path())
-            .stdin(Stdio::piped())
-            .spawn()?;
-        Ok(Self { child, _state: state })
-    }
-}
-
-impl Drop for Instance {
-    fn drop(&mut self) {
-        self.child.kill().ok();
-        self.child.wait().ok();
-    }
+pub(crate) fn start(bootstrap: &str, state: &Path) -> Result<Process, BoxError> {
+    let port = free_ports(1)?[0].to_string();
+    Process::start([bootstrap, "pod-1", &port, &state.display().to_string()])
 }

@@ -21,7 +21,7 @@ use millstream_bench::{
 use millstream_test_broker::{JvmCluster, ServerConfig, free_ports};
 use tokio::runtime::Runtime;
 
-use self::instance::{Instance, Settings};
+use self::instance::Settings;
 
 /// The application ID and the input topic.
 const NAME: &str = "lists";
@@ -161,10 +161,10 @@ fn main() -> Result<(), BoxError> {
         bootstrap: broker.bootstrap(),
         name: "pod-0".into(),
         port: free_ports(1)?[0],
-        state: state.path().into(),
+        state: state.path().join("0"),
     };
     let app = load.runtime.block_on(settings.app().start(builder.build()?))?;
-    let other = Instance::start(&broker.bootstrap())?;
+    let other = instance::start(&broker.bootstrap(), &state.path().join("1"))?;
     load.runtime.block_on(app.until_caught_up(minutes(2)))?;
     let (caught_up, seen) = (Instant::now(), app.store::<i64, Vec<i64>>("seen")?);
     let active = (app.local(&seen)?, app.local(&ranked)?);

@@ -1,0 +1,65 @@
+//! A broker on loopback, with new topics for each run.
+use std::time::{Duration, Instant};
+
+use millstream::{
+    cluster::{Cluster, TopicInfo},
+    prelude::*,
+};
+use millstream_test_broker::{JvmCluster, ServerConfig};
+
+use crate::BROKER_HEAP;
+
+const TIMEOUT: Duration = Duration::from_secs(60);
+
+/// Dropping it stops the broker.
+pub struct Broker {
+    /// A connection to the broker.
+    pub cluster: KafkaCluster,
+    server: JvmCluster,
+    names_used: u32,
+}
+
+impl Broker {
+    /// Starts a broker that assigns tasks quickly.
+    pub fn start() -> Result<Self, BoxError> {
+        let config = ServerConfig::new(1)
+            .for_measuring()
+            // Delay the first assignment, so that an application can be paused before it receives tasks.
+            .property("group.streams.initial.rebalance.delay.ms", 200)
+            .property("group.streams.assignment.interval.ms", 0)
+            .property("group.streams.min.heartbeat.interval.ms", 300)
+            .property("group.streams.heartbeat.interval.ms", 300);
+        let heap = BROKER_HEAP.into_iter().map(str::to_owned);
+        let server = JvmCluster::start(&heap.fold(config, ServerConfig::jvm_option))?;
+        Ok(Self {
+            cluster: KafkaCluster::connect(&server.bootstrap(), &[])?,
+            server,
+            names_used: 0,
+        })
+    }
+
+    /// Returns its address.
+    pub fn bootstrap(&self) -> String {
+        self.server.bootstrap()
+    }
+
+    /// Returns a name for a topic or an application.
+    pub fn unique_name(&mut self, kind: &str) -> String {
+        self.names_used += 1;
+        format!("{kind}-{:04}", self.names_used)
+    }
+
+    /// Creates a topic, and returns its name once the broker lists it.
+    pub fn new_topic(&mut self, partitions: i32, settings: &[(&str, &str)]) -> Result<String, BoxError> {
+        let (name, start) = (self.unique_name("topic"), Instant::now());
+        let mut admin = self.cluster.admin("bench")?;
+        admin.create_topics(&[TopicInfo::new(&name, partitions, -1, settings)], TIMEOUT)?;
+        while !admin.topics(TIMEOUT)?.contains(&name) {
+            if start.elapsed() > TIMEOUT {
+                return Err(format!("the broker does not list the new topic {name}").into());
+            }
+            std::thread::sleep(millis(10));
+        }
+        Ok(name)
+    }
+}
