@@ -7,9 +7,11 @@
 pub(crate) mod append_only;
 pub(crate) mod held;
 pub(crate) mod keyed;
+mod known_ranges;
 pub(crate) mod merge;
 pub(crate) mod row_headers;
 pub(crate) mod row_list;
+mod scan;
 pub(crate) mod segments;
 pub(crate) mod table;
 pub(crate) mod time_ordered;

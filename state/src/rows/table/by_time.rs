@@ -14,6 +14,7 @@ use super::{ScannedRow, Table};
 use crate::Result;
 use crate::database::{Database, FIRST_PAGE_ROWS, next_page_rows};
 use crate::format::small_bytes::Key;
+use crate::rows::scan::Scanned;
 
 const SEGMENT_BYTES: usize = 8;
 const TIME_BYTES: usize = 8;

@@ -3,6 +3,7 @@
 use super::tests::{ALL, commit, key};
 use super::*;
 use crate::database::counting::CountingDatabase;
+use crate::rows::time_ordered::TimeOrderedRows;
 use crate::test_random::Rng;
 
 /// Returns a window of the first segment. The order of the keys is unrelated to that of the times.
@@ -34,7 +35,7 @@ fn closing_windows_scans_a_segment_a_few_times_however_small_the_cache_is() {
 }
 
 /// Deletes the first row, as a queue does, and returns its key.
-fn pop(table: &mut Table, database: &dyn Database) -> Vec<u8> {
+fn pop(table: &mut dyn HeldRows, database: &dyn Database) -> Vec<u8> {
     let first = table.page(database, ALL, false, 16).unwrap()[0].key.to_vec();
     table.put(&first, None, -1);
     first
@@ -53,49 +54,54 @@ fn draining_committed_rows_does_not_read_the_deleted_ones_again() {
 #[test]
 fn scans_of_known_ranges_match_a_model_within_their_budget() {
     for budget in [8 << 10, 1 << 20] {
-        let (mut database, mut table) = (CountingDatabase::new(), Table::new(0, false, 0, budget));
-        let (mut model, mut committed, mut rng) = (BTreeMap::new(), BTreeMap::new(), Rng(3));
-        database.tombstones_per_page = 100;
-        let mut known_reads = 0;
-        for step in 0..30_000_u32 {
-            let [row, other] = [(); 2].map(|()| key(rng.below(300) as u32)[2..3 + rng.below(2) as usize].to_vec());
-            match rng.below(100) {
-                0..25 => {
-                    table.put(&row, Some(&key(step)), -1);
-                    model.insert(row, key(step).to_vec());
-                }
-                25..70 => {
-                    table.put(&row, None, -1);
-                    model.remove(&row);
-                }
-                70..73 => {
-                    commit(&mut table, &mut database);
-                    committed.clone_from(&model);
-                }
-                73 if step % 4 == 0 => {
-                    table.reset();
-                    model.clone_from(&committed);
-                }
-                _ => {
-                    let range = [row, other].map(|key| match rng.below(20) {
-                        0 => Bound::Unbounded,
-                        1..10 => Bound::Included(key),
-                        _ => Bound::Excluded(key),
-                    });
-                    known_reads += usize::from(!table.known_ranges.is_empty());
-                    let (reverse, max_rows) = (rng.below(2) == 0, 1 + rng.below(8) as usize);
-                    assert_scan(&mut table, &database, range, (reverse, max_rows), &model);
-                }
-            }
-            assert!(table.known_ranges.bytes() <= budget / 8);
-        }
-        assert!(known_reads > 2_000, "{known_reads} reads");
+        check_against_model(Table::new(0, false, 0, budget));
+        check_against_model(TimeOrderedRows::new(0, budget));
     }
+}
+
+fn check_against_model(mut table: impl HeldRows + Scanned) {
+    let (mut database, budget) = (CountingDatabase::new(), table.row_cache_bytes());
+    let (mut model, mut committed, mut rng) = (BTreeMap::new(), BTreeMap::new(), Rng(3));
+    database.tombstones_per_page = 100;
+    let mut known_reads = 0;
+    for step in 0..30_000_u32 {
+        let [row, other] = [(); 2].map(|()| key(rng.below(300) as u32)[2..3 + rng.below(2) as usize].to_vec());
+        match rng.below(100) {
+            0..25 => {
+                table.put(&row, Some(&key(step)), -1);
+                model.insert(row, key(step).to_vec());
+            }
+            25..70 => {
+                table.put(&row, None, -1);
+                model.remove(&row);
+            }
+            70..73 => {
+                commit(&mut table, &mut database);
+                committed.clone_from(&model);
+            }
+            73 if step % 4 == 0 => {
+                table.reset();
+                model.clone_from(&committed);
+            }
+            _ => {
+                let range = [row, other].map(|key| match rng.below(20) {
+                    0 => Bound::Unbounded,
+                    1..10 => Bound::Included(key),
+                    _ => Bound::Excluded(key),
+                });
+                known_reads += usize::from(!table.known_ranges().is_empty());
+                let (reverse, max_rows) = (rng.below(2) == 0, 1 + rng.below(8) as usize);
+                assert_scan(&mut table, &database, range, (reverse, max_rows), &model);
+            }
+        }
+        assert!(table.known_ranges().bytes() <= budget / 8);
+    }
+    assert!(known_reads > 2_000, "{known_reads} reads");
 }
 
 /// Checks the first pages of a scan.
 fn assert_scan(
-    table: &mut Table,
+    table: &mut dyn HeldRows,
     database: &dyn Database,
     mut bounds: [Bound<Vec<u8>>; 2],
     (reverse, max_rows): (bool, usize),
@@ -125,19 +131,30 @@ mod on_disk {
     use crate::database::rocksdb::{Budget, RocksDatabase};
     use crate::{StoreBackend, StoreKind, StoreSpec};
 
-    /// Returns how many tombstones RocksDB steps over during `work`, after the rows `0..deleted` were deleted.
-    fn skipped_after(deleted: u32, work: impl FnOnce(&mut Table, &mut RocksDatabase)) -> u64 {
-        let (dir, budget) = (tempfile::tempdir().unwrap(), Budget::new(64 << 20));
-        let spec = StoreSpec::logged("rows", StoreKind::Raw, StoreBackend::Persistent);
-        let mut database = RocksDatabase::open(dir.path(), &[spec], &budget).unwrap();
-        let mut table = Table::new(0, false, 0, 1 << 20);
-        for value in [Some(&b"v"[..]), None] {
-            (0..deleted).for_each(|n| table.put(&key(n), value, -1));
-            commit(&mut table, &mut database);
-        }
-        let before = database.skipped_tombstones();
-        work(&mut table, &mut database);
-        database.skipped_tombstones() - before
+    /// Returns how many tombstones RocksDB steps over during `work`, after the rows `0..deleted` were deleted. It is the
+    /// higher count of the two structures that hold rows which can be deleted.
+    fn skipped_after(deleted: u32, work: impl Fn(&mut dyn HeldRows, &mut RocksDatabase)) -> u64 {
+        let (mut table, mut ordered) = (Table::new(0, false, 0, 1 << 20), TimeOrderedRows::new(0, 1 << 16));
+        let skipped_by = |table: &mut dyn HeldRows| {
+            let (dir, budget) = (tempfile::tempdir().unwrap(), Budget::new(64 << 20));
+            let spec = StoreSpec::logged("rows", StoreKind::Raw, StoreBackend::Persistent);
+            let mut database = RocksDatabase::open(dir.path(), &[spec], &budget).unwrap();
+            for value in [Some(&b"v"[..]), None] {
+                (0..deleted).for_each(|n| table.put(&key(n), value, -1));
+                commit(table, &mut database);
+            }
+            // Evict all rows, as a larger store would.
+            table.put(&key(u32::MAX), Some(&[0; 1 << 17]), -1);
+            commit(table, &mut database);
+            table
+                .page(&database, (Bound::Included(&key(u32::MAX)), Bound::Unbounded), false, 1)
+                .unwrap();
+            table.put(&key(u32::MAX), None, -1);
+            let before = database.skipped_tombstones();
+            work(table, &mut database);
+            database.skipped_tombstones() - before
+        };
+        skipped_by(&mut table).max(skipped_by(&mut ordered))
     }
 
     #[test]

@@ -8,7 +8,6 @@
 //! *lingering* row was removed from the store, but is still visible through the record cache (`lingering.rs`).
 mod by_time;
 mod groups;
-mod known_ranges;
 mod lingering;
 mod overlay;
 mod prefetch;
@@ -23,7 +22,6 @@ use self::by_time::ByTime;
 pub(crate) use self::by_time::{Entry as TimePosition, Ties};
 use self::groups::Groups;
 pub(crate) use self::groups::{RowVisitor, Times};
-use self::known_ranges::KnownRanges;
 use self::lingering::Lingering;
 pub(crate) use self::overlay::commit_bytes;
 use self::overlay::{Change, Overlay, Slot, row_bytes};
@@ -34,6 +32,8 @@ use crate::database::{BatchWriter, Database, KeyRange};
 use crate::format::row_time;
 use crate::format::small_bytes::{Key, Value};
 use crate::rows::held::{HeldRows, KeyInSegment};
+use crate::rows::known_ranges::KnownRanges;
+use crate::rows::scan::Scanned;
 use crate::{Result, UpdateContext};
 
 /// A row that a scan has found.

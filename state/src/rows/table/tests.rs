@@ -12,7 +12,7 @@ pub(super) fn key(n: u32) -> [u8; 4] {
     n.to_be_bytes()
 }
 
-pub(super) fn commit(table: &mut Table, database: &mut dyn Database) {
+pub(super) fn commit(table: &mut dyn HeldRows, database: &mut dyn Database) {
     database
         .apply(&mut |batch| {
             table.write(batch, None);

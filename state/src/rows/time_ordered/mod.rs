@@ -8,6 +8,7 @@ mod place;
 mod rows;
 mod stored;
 
+use std::cell::Cell;
 use std::ops::Bound;
 
 use self::place::SortKey;
@@ -16,8 +17,10 @@ use self::stored::StoredKeyBound;
 use crate::database::{BatchWriter, Database, KeyRange};
 use crate::format::small_bytes::{Key, Value};
 use crate::rows::held::HeldRows;
+use crate::rows::known_ranges::KnownRanges;
 use crate::rows::merge::{DatabasePage, Sources, page};
 use crate::rows::row_list::RowList;
+use crate::rows::scan::{Page, Scanned};
 use crate::rows::table::{ScannedRow, commit_bytes};
 use crate::{Result, StoreKind};
 
@@ -48,6 +51,7 @@ pub(crate) struct TimeOrderedRows {
     family: usize,
     rows: Rows,
     stored: StoredKeyBound,
+    known_ranges: KnownRanges,
     dirty: usize,
     /// The keys written since the last commit, so that a small commit need not visit every cached row. `None` if so
     /// many keys were written that visiting every row is cheaper.
@@ -68,6 +72,7 @@ impl TimeOrderedRows {
             family,
             rows: Rows::default(),
             stored: StoredKeyBound::default(),
+            known_ranges: KnownRanges::default(),
             dirty: 0,
             changed: Some(Vec::new()),
             dirty_bytes: 0,
@@ -81,6 +86,10 @@ impl TimeOrderedRows {
         match &mut self.changed {
             Some(changed) if changed.len() * ROWS_PER_LOOKUP * ROW_BYTES < self.bytes => changed.push(SortKey::of(key)),
             changed => *changed = None,
+        }
+        if !self.known_ranges.is_empty() {
+            self.known_ranges
+                .record_write(key, value.is_some(), self.clean_budget_bytes);
         }
         match self.rows.find(key) {
             Some(at) => self.replace(at, key, value),
@@ -127,6 +136,11 @@ impl TimeOrderedRows {
     /// Replaces `out` with the row's value. Returns whether the row exists.
     pub(crate) fn get(&mut self, database: &dyn Database, key: &[u8], out: &mut Vec<u8>) -> Result<bool> {
         self.stored.load(database, self.family)?;
+        self.read(database, key, out)
+    }
+
+    #[inline]
+    fn read(&self, database: &dyn Database, key: &[u8], out: &mut Vec<u8>) -> Result<bool> {
         if let Some(row) = self.rows.find(key).and_then(|at| self.rows.get(at, key)) {
             out.clear();
             out.extend_from_slice(row.value.as_deref().unwrap_or_default());
@@ -170,6 +184,62 @@ impl TimeOrderedRows {
     }
 }
 
+impl Scanned for TimeOrderedRows {
+    fn known_ranges(&self) -> &KnownRanges {
+        &self.known_ranges
+    }
+
+    fn known_ranges_mut(&mut self) -> &mut KnownRanges {
+        &mut self.known_ranges
+    }
+
+    fn row_cache_bytes(&self) -> usize {
+        self.clean_budget_bytes
+    }
+
+    fn merged_page(
+        &mut self,
+        database: &dyn Database,
+        range: KeyRange<'_>,
+        reverse: bool,
+        max_rows: usize,
+    ) -> Result<Page> {
+        let (this, is_exhausted, skipped) = (&*self, Cell::new(false), Cell::new(0));
+        let sources = Sources {
+            database: |range: KeyRange<'_>| {
+                let rows = if this.has_all_from(range.0) {
+                    Vec::new()
+                } else {
+                    database.page(this.family, range, reverse, max_rows)?
+                };
+                is_exhausted.set(rows.len() < max_rows);
+                Ok(DatabasePage::of(rows, max_rows))
+            },
+            newer: |range: KeyRange<'_>| {
+                this.rows
+                    .range(range, reverse)
+                    .map(|(sort_key, row)| (sort_key.key(), (sort_key, row)))
+            },
+            decode_newer: |(sort_key, row): (&SortKey, &Row)| {
+                skipped.update(|skipped| skipped + u64::from(row.value.is_none()));
+                Some(ScannedRow::untimed(sort_key.key(), row.value.as_deref()?))
+            },
+            decode: ScannedRow::untimed,
+        };
+        let rows = page(range, reverse, max_rows, &sources)?;
+        let is_last = rows.is_empty() || (is_exhausted.get() && rows.len() < max_rows);
+        let skipped = skipped.get();
+        Ok(Page { rows, is_last, skipped })
+    }
+
+    fn scanned_row(&self, database: &dyn Database, key: &[u8]) -> Result<Option<ScannedRow>> {
+        let mut value = Vec::new();
+        Ok(self
+            .read(database, key, &mut value)?
+            .then(|| ScannedRow::untimed(key, &value)))
+    }
+}
+
 /// Time-ordered stores have no retention period, so `expired` is ignored.
 impl HeldRows for TimeOrderedRows {
     fn put(&mut self, key: &[u8], value: Option<&[u8]>, _: i64) {
@@ -188,27 +258,7 @@ impl HeldRows for TimeOrderedRows {
         max_rows: usize,
     ) -> Result<Vec<ScannedRow>> {
         self.stored.load(database, self.family)?;
-        let this = &*self;
-        let sources = Sources {
-            database: |range: KeyRange<'_>| {
-                let rows = if this.has_all_from(range.0) {
-                    Vec::new()
-                } else {
-                    database.page(this.family, range, reverse, max_rows)?
-                };
-                Ok(DatabasePage::of(rows, max_rows))
-            },
-            newer: |range: KeyRange<'_>| {
-                this.rows
-                    .range(range, reverse)
-                    .map(|(sort_key, row)| (sort_key.key(), (sort_key, row)))
-            },
-            decode_newer: |(sort_key, row): (&SortKey, &Row)| {
-                Some(ScannedRow::untimed(sort_key.key(), row.value.as_deref()?))
-            },
-            decode: ScannedRow::untimed,
-        };
-        page(range, reverse, max_rows, &sources)
+        self.scan_page(database, range, reverse, max_rows)
     }
 
     /// If all rows from `lo` onwards are in memory, copies them into `list` without an allocation for each row.
