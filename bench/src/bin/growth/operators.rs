@@ -67,6 +67,14 @@ fn sliding(s: &Sources<'_>) -> Stream {
     unwindowed(&s.ones().group_by_key().windowed_by(windows).emit(FINAL).reduce(add))
 }
 
+fn large_windows(s: &Sources<'_>) -> Stream {
+    let windows = padded(&s.numbers(), 1_000)
+        .group_by_key()
+        .windowed_by(TimeWindows::of(hours(1)).grace(seconds(0)));
+    let last = windows.emit(FINAL).reduce(|_, last| last.clone()).to_stream();
+    last.map(|window, last| (window.key, last.as_deref().map_or(0, is_filled)))
+}
+
 fn large_rows(s: &Sources<'_>, bytes: u64) -> Stream {
     let rows = padded(&s.numbers(), bytes).to_table_with("rows").to_stream();
     rows.map_values(|row| row.as_deref().map_or(0, is_filled))
@@ -167,14 +175,7 @@ pub(crate) fn windows() -> Vec<Job> {
             let windows = TimeWindows::of(minutes(1)).grace(seconds(0));
             unwindowed(&s.ones().group_by_key().windowed_by(windows).emit(FINAL).reduce(add))
         }),
-        job("tumbling, 1 kB", &[Burst], |s| {
-            let windows = padded(&s.numbers(), 1_000)
-                .group_by_key()
-                .windowed_by(TimeWindows::of(hours(1)).grace(seconds(0)));
-            let last = windows.emit(FINAL).reduce(|_, last| last.clone()).to_stream();
-            last.map(|window, last| (window.key, last.as_deref().map_or(0, is_filled)))
-        })
-        .size(30_000),
+        job("tumbling, 1 kB", &[Burst], large_windows).size(30_000),
         job("hopping, suppress", &[Hot, Spread, Burst], |s| {
             let windows = TimeWindows::of(minutes(1)).advance_by(seconds(30)).grace(seconds(0));
             let updates = s.ones().group_by_key().windowed_by(windows).reduce(add);
@@ -297,6 +298,13 @@ pub(crate) fn others() -> Vec<Job> {
             .kind(Kind::Tasks)
             .size(200_000)
             .table(),
+        job("tasks, windows, 1 kB", &[Burst], |s| {
+            // Otherwise the output would be repartitioned, by as many tasks again.
+            s.builder.accept(Risk::OutputOrder);
+            large_windows(s)
+        })
+        .kind(Kind::Tasks)
+        .size(30_000),
         job("tasks, 1 kB", &[Spread], |s| large_rows(s, 1_000))
             .kind(Kind::Tasks)
             .table(),
