@@ -1,5 +1,5 @@
 //! The jobs of processors, one for each kind of store.
-use millstream::prelude::*;
+use millstream::{dsl::topology::Risk, prelude::*};
 
 use crate::{
     case::{Job, Sources, Stream, job},
@@ -74,6 +74,7 @@ pub(crate) fn plain() -> Vec<Job> {
             })
         }),
         job("LRU store", &[Spread], |s| {
+            s.builder.accept(Risk::LostState);
             with(s, Store::<i64, i64>::lru(STORE, 1_000), |ctx, (key, n, _), _| {
                 let store = ctx.store::<KeyValueStore<i64, i64>>(STORE)?;
                 store.put(key, &n)?;
