@@ -491,6 +491,16 @@ impl Table {
         self.copy_value(update.row, value)
     }
 
+    fn row_at(&self, position: usize) -> Option<ScannedRow> {
+        let row = self.overlay.scanned_row(position);
+        row.or_else(|| self.lingering_row(self.overlay.key(position)))
+    }
+
+    /// Returns a row that is deleted from the store but still in the record cache.
+    fn lingering_row(&self, key: &[u8]) -> Option<ScannedRow> {
+        Some(self.decode(key, self.lingering.get(key)?))
+    }
+
     fn decode(&self, key: &[u8], row: &[u8]) -> ScannedRow {
         let (value, timestamp) = self.value_and_timestamp(row);
         ScannedRow::new(key, value, timestamp)

@@ -81,15 +81,3 @@ impl Scanned for Table {
         Ok(timestamp.map(|timestamp| ScannedRow::new(key, &value, timestamp)))
     }
 }
-
-impl Table {
-    fn row_at(&self, position: usize) -> Option<ScannedRow> {
-        let row = self.overlay.scanned_row(position);
-        row.or_else(|| self.lingering_row(self.overlay.key(position)))
-    }
-
-    /// Returns a row that is deleted from the store but still in the record cache.
-    fn lingering_row(&self, key: &[u8]) -> Option<ScannedRow> {
-        Some(self.decode(key, self.lingering.get(key)?))
-    }
-}
