@@ -113,10 +113,8 @@ pub fn compare(old: &Manifest, new: &Manifest) -> Vec<Change> {
         match (old.stores.get(name), old.retired.get(name)) {
             (Some(before), _) => add(name, named_store.changes_since(before, new.ordered)),
             (None, Some(retired)) if store.changelog.is_some() => {
-                add(
-                    name,
-                    vec![named_store.readded_store_change(new.reason_against_return(name, retired))],
-                );
+                let passing = new.reason_against_return(name, retired);
+                add(name, vec![named_store.readded_store_change(passing)]);
                 add(name, named_store.changes_since(&retired.store, new.ordered));
             }
             (None, _) => add(name, vec![named_store.addition_change(old)]),
