@@ -196,8 +196,9 @@ fn case(setup: &mut Setup) -> Result<Case, String> {
     let at = millis(300 + setup.next_below(1_400));
     simulator = simulator.try_deploy(at, (config.0, build(&new, call)?), is_rolling);
     // That cannot be told from a filter that has moved across a repartition topic.
-    let has_moved_filter = (old.iter().zip(&new))
-        .any(|(old, new)| old.filters != new.filters && old.filters.iter().sum::<u64>() == new.filters.iter().sum());
+    let has_moved_filter = (old.iter().zip(&new)).any(|(old, new)| {
+        old.filters != new.filters && old.filters.iter().sum::<u64>() == new.filters.iter().sum::<u64>()
+    });
     let is_harmless = has_names && !has_moved_filter;
     if is_harmless && !edits.iter().any(|edit| edit.starts_with("branch ")) {
         simulator = simulator.expecting_acceptance(Vec::new());
