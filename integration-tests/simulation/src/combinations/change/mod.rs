@@ -195,6 +195,10 @@ impl Change {
             Edit::Exact if plan.nodes.iter().any(|node| node.op.is_session()) => {
                 toggled(index).is_some_and(|other| agrees(&other))
             }
+            // Only in an exact topology does a record see the row of its own timestamp, whatever the order of declaration.
+            Edit::Exact if plan.nodes.iter().any(|node| node.op.only_reads_table()) => {
+                toggled(index).is_some_and(|other| agrees(&other))
+            }
             // Over time, a partition sees keys of both encodings. With one partition, it sees all keys.
             Edit::KeyField(_) if keys::changes_partitions(plan) => {
                 toggled(index).is_some_and(|other| agrees(&other) && agrees(&other.with_partitions(1)))
