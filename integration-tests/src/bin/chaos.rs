@@ -49,15 +49,23 @@ const fn mutation(mutant: &'static str, scenario: &'static str, first: u64, coun
 const MUTATIONS: [Mutation; 15] = [
     mutation("OffsetTooHigh", "R01", 0, 3),
     mutation("OffsetTooLow", "R01", 0, 3),
+    // Variant 10 gives the process all tasks, and the following ones kill it at each step up to its commit.
+    Mutation {
+        attempts: 3,
+        ..mutation("StateBeforeTransaction", "R02", 10, 7)
+    },
     // Variants 4 and 5 kill the process after it has sent the offsets, and after it has received the commit response.
-    mutation("StateBeforeTransaction", "R02", 4, 2),
     // Detection depends on timing. The wrong checkpoint skips changelog records, but later records may overwrite them.
     Mutation {
         attempts: 5,
         ..mutation("MarkTooHigh", "R02", 4, 2)
     },
     mutation("NoCommitOnRevoke", "R03", 0, 1),
-    mutation("NoLastCommit", "R05", 0, 1),
+    // A regular commit may fall due during the shutdown.
+    Mutation {
+        attempts: 3,
+        ..mutation("NoLastCommit", "R05", 0, 1)
+    },
     // A second process fences the first one. With this bug the first process still recovers, but only after the commit
     // timeout, so the test needs a shorter time limit.
     Mutation {
