@@ -5,11 +5,7 @@
   <artifactId>compare</artifactId>
   <version>1</version>
   <packaging>pom</packaging>
-  <description>The libraries of each Java engine. The script `run` compiles the sources.</description>
-
-  <properties>
-    <flink.version>2.2.1</flink.version>
-  </properties>
+  <description>The libraries of the Java programs. The script `run` compiles the sources.</description>
 
   <dependencies>
     <dependency>
@@ -22,48 +18,10 @@
       <artifactId>slf4j-simple</artifactId>
       <version>2.0.20</version>
     </dependency>
+    <dependency>
+      <groupId>org.apache.kafka</groupId>
+      <artifactId>kafka-streams</artifactId>
+      <version>4.4.0</version>
+    </dependency>
   </dependencies>
-
-  <profiles>
-    <profile>
-      <id>streams</id>
-      <dependencies>
-        <dependency>
-          <groupId>org.apache.kafka</groupId>
-          <artifactId>kafka-streams</artifactId>
-          <version>4.4.0</version>
-        </dependency>
-      </dependencies>
-    </profile>
-    <profile>
-      <id>flink</id>
-      <dependencies>
-        <dependency>
-          <groupId>org.apache.flink</groupId>
-          <artifactId>flink-streaming-java</artifactId>
-          <version>${flink.version}</version>
-        </dependency>
-        <dependency>
-          <groupId>org.apache.flink</groupId>
-          <artifactId>flink-clients</artifactId>
-          <version>${flink.version}</version>
-        </dependency>
-        <dependency>
-          <groupId>org.apache.flink</groupId>
-          <artifactId>flink-statebackend-rocksdb</artifactId>
-          <version>${flink.version}</version>
-        </dependency>
-        <dependency>
-          <groupId>org.apache.flink</groupId>
-          <artifactId>flink-connector-base</artifactId>
-          <version>${flink.version}</version>
-        </dependency>
-        <dependency>
-          <groupId>org.apache.flink</groupId>
-          <artifactId>flink-connector-kafka</artifactId>
-          <version>5.0.0-2.2</version>
-        </dependency>
-      </dependencies>
-    </profile>
-  </profiles>
 </project>

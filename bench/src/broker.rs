@@ -2,7 +2,7 @@
 use std::time::{Duration, Instant};
 
 use millstream::{
-    cluster::{Cluster, TopicInfo},
+    cluster::{Admin, Cluster, TopicInfo},
     prelude::*,
 };
 use millstream_test_broker::{JvmCluster, ServerConfig};
@@ -49,17 +49,28 @@ impl Broker {
         format!("{kind}-{:04}", self.names_used)
     }
 
-    /// Creates a topic, and returns its name once the broker lists it.
+    /// Creates a topic, and returns its name.
     pub fn new_topic(&mut self, partitions: i32, settings: &[(&str, &str)]) -> Result<String, BoxError> {
-        let (name, start) = (self.unique_name("topic"), Instant::now());
-        let mut admin = self.cluster.admin("bench")?;
-        admin.create_topics(&[TopicInfo::new(&name, partitions, -1, settings)], TIMEOUT)?;
-        while !admin.topics(TIMEOUT)?.contains(&name) {
-            if start.elapsed() > TIMEOUT {
-                return Err(format!("the broker does not list the new topic {name}").into());
-            }
-            std::thread::sleep(millis(10));
-        }
+        let name = self.unique_name("topic");
+        create_topic(self.cluster.admin("bench")?.as_mut(), &name, partitions, settings)?;
         Ok(name)
     }
+}
+
+/// Creates a topic, and waits until the broker lists it.
+pub fn create_topic(
+    admin: &mut dyn Admin,
+    name: &str,
+    partitions: i32,
+    settings: &[(&str, &str)],
+) -> Result<(), BoxError> {
+    let start = Instant::now();
+    admin.create_topics(&[TopicInfo::new(name, partitions, -1, settings)], TIMEOUT)?;
+    while !admin.topics(TIMEOUT)?.iter().any(|topic| topic == name) {
+        if start.elapsed() > TIMEOUT {
+            return Err(format!("the broker does not list the new topic {name}").into());
+        }
+        std::thread::sleep(millis(10));
+    }
+    Ok(())
 }

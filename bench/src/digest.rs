@@ -16,24 +16,17 @@ pub enum Output {
     Stream,
     /// The last value of each key counts, unless it is a tombstone.
     Table,
+    /// Every record counts, but not its value.
+    Keys,
 }
 
 /// A summary of the results in a topic.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct Digest {
     /// The number of results.
     pub results: u64,
     /// A checksum of their keys and values.
     pub checksum: u64,
-    /// A checksum that also covers record timestamps. `PartialEq` ignores it, because Flink and the Java workarounds
-    /// for Millstream-only operators assign different timestamps.
-    pub timed_checksum: u64,
-}
-
-impl PartialEq for Digest {
-    fn eq(&self, other: &Self) -> bool {
-        (self.results, self.checksum) == (other.results, other.checksum)
-    }
 }
 
 impl Digest {
@@ -49,9 +42,9 @@ impl Digest {
         reader.read_to_end(|record| {
             let hasher = BuildHasherDefault::<DefaultHasher>::default();
             let hash = hasher.hash_one((&record.key, &record.value));
-            let hash = [hash, hasher.hash_one((hash, record.timestamp_ms))];
             match output {
                 Output::Stream => digest.add(hash),
+                Output::Keys => digest.add(hasher.hash_one(&record.key)),
                 Output::Table => {
                     rows.insert(record.key, record.value.map(|_| hash));
                 }
@@ -61,10 +54,9 @@ impl Digest {
         Ok(digest)
     }
 
-    fn add(&mut self, [hash, timed]: [u64; 2]) {
+    fn add(&mut self, hash: u64) {
         self.results += 1;
         self.checksum = self.checksum.wrapping_add(hash);
-        self.timed_checksum = self.timed_checksum.wrapping_add(timed);
     }
 }
 

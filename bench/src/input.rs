@@ -51,10 +51,8 @@ pub enum Data {
     /// The items of a [file of clicks](crate::recommendations::load_clicks) by visit, with `copies` times the visits and
     /// `shops` times the items.
     Shop { copies: u64, shops: u64 },
-    /// Text records with the sequence numbers `first`, `first + step` and so on. Ten numbers span a millisecond.
-    Text { keys: u64, first: u64, step: u64 },
-    /// Table rows to join with `Text`, one per key. The field is the number of keys. The rows are older than `Text`.
-    Rows(u64),
+    /// 1,024 random bytes, which are written without their key.
+    Random,
 }
 
 /// The value of [`Data::Payments`].
@@ -75,7 +73,6 @@ impl Data {
         match self {
             Self::Auctions => 3,
             Self::Bids => 46,
-            Self::Rows(_) => 0,
             _ => 1,
         }
     }
@@ -131,8 +128,7 @@ impl Data {
                 }
                 Self::Orders => (n, number(start + (2 - n % 2) * HOUR), start + n * 10 * MINUTE / records),
                 Self::Ticks => (!n, number(start + 2 * HOUR), start + HOUR),
-                Self::Text { keys, first, step } => text(first + n * step, keys, start),
-                Self::Rows(_) => (n, format!("row-{n:046}").into_bytes(), start - MINUTE),
+                Self::Random => (n, random_bytes(n), start),
                 Self::Shop { copies, shops } => {
                     let (visit, item) = crate::recommendations::click(n, copies, shops)?;
                     (visit, number(item), start + n)
@@ -156,17 +152,18 @@ fn next(events: &mut EventGenerator) -> Result<Record, BoxError> {
     Ok((key as u64, value, event.timestamp()))
 }
 
-/// A sequence number, an amount and padding to 100 bytes. About 1 % are out of order, and 0.1 % are late for every window.
-fn text(n: u64, keys: u64, start: u64) -> Record {
-    let bits = random(n);
-    let mut value = format!("{n},{},", bits % 10_000).into_bytes();
-    value.extend((value.len()..100).map(|at| b'a' + (bits >> (at % 32) & 15) as u8));
-    let delay = match bits % 1024 {
-        0..10 => 1 + (bits >> 10) % 512,
-        10 => 20_000,
-        _ => 0,
-    };
-    ((bits >> 20) % keys, value, start + n / 10 - delay)
+fn random_bytes(n: u64) -> Vec<u8> {
+    let seed = random(n);
+    (0..128)
+        .flat_map(|word| mix(seed.wrapping_add(word)).to_be_bytes())
+        .collect()
+}
+
+/// A fast hash of a number, which `bench/compare/streams/Shuffle.java` also has.
+pub fn mix(n: u64) -> u64 {
+    let n = (n ^ n >> 30).wrapping_mul(0xbf58_476d_1ce4_e5b9);
+    let n = (n ^ n >> 27).wrapping_mul(0x94d0_49bb_1331_11eb);
+    n ^ n >> 31
 }
 
 fn click(n: u64, records: u64) -> (u64, u64) {
@@ -199,7 +196,7 @@ fn skewed(n: u64, limit: u64) -> u64 {
 pub fn schedule(rate: u32, length: Duration) -> impl Iterator<Item = (u64, Duration)> {
     let times = (0..).scan(Duration::ZERO, move |at, n: u64| {
         let uniform = (random(!n) >> 11) as f64 / 2_f64.powi(53);
-        *at += Duration::from_secs_f64(-(1.0 - uniform).ln() / f64::from(rate));
+        *at += Duration::try_from_secs_f64(-(1.0 - uniform).ln() / f64::from(rate)).ok()?;
         Some((n, *at))
     });
     times.take_while(move |(_, at)| *at < length)

@@ -13,6 +13,8 @@ pub struct Usage {
     pub cpu_s: f64,
     /// The part of `cpu_s` in the JVM's compiler threads.
     pub jit_s: f64,
+    /// How often the threads that still run have blocked, and so been woken.
+    pub wake_ups: f64,
     /// Bytes written to disk, or NaN if the kernel has no I/O accounting.
     pub disk_bytes: f64,
     /// Bytes read from disk rather than from the page cache, or NaN.
@@ -22,16 +24,19 @@ pub struct Usage {
 impl Usage {
     /// Reads the current totals of a process.
     pub fn of(pid: u32) -> Result<Self, BoxError> {
-        let (cpu_s, mut jit_s) = (process_cpu_s(&pid.to_string())?, 0.0);
+        let (cpu_s, mut jit_s, mut wake_ups) = (process_cpu_s(&pid.to_string())?, 0.0, 0.0);
         for thread in fs::read_dir(format!("/proc/{pid}/task"))?.flatten() {
+            let task = format!("task/{}", thread.file_name().display());
+            wake_ups += field(pid, &format!("{task}/status"), "voluntary_ctxt_switches:").unwrap_or(0.0);
             // Ignore a failure to read the thread's name, because the thread may have exited since it was listed.
             if fs::read_to_string(thread.path().join("comm")).is_ok_and(|name| name.contains(" CompilerThre")) {
-                jit_s += process_cpu_s(&format!("{pid}/task/{}", thread.file_name().display()))?;
+                jit_s += process_cpu_s(&format!("{pid}/{task}"))?;
             }
         }
         Ok(Self {
             cpu_s,
             jit_s,
+            wake_ups,
             disk_bytes: field(pid, "io", "write_bytes:").unwrap_or(f64::NAN),
             read_bytes: field(pid, "io", "read_bytes:").unwrap_or(f64::NAN),
         })

@@ -47,6 +47,7 @@ public final class StreamsEngine implements Engine {
         streams = new KafkaStreams(new Topologies(job).build(), config(job), new DefaultKafkaClientSupplier() {
             @Override
             public Consumer<byte[], byte[]> getConsumer(Map<String, Object> config) {
+                if (job.hasDefaults()) return super.getConsumer(config);
                 var consumer = new GatedConsumer(config, job, () -> isOpen);
                 consumers.add(consumer);
                 return consumer;
@@ -107,13 +108,18 @@ public final class StreamsEngine implements Engine {
         config.put("bootstrap.servers", job.bootstrap());
         config.put("state.dir", job.stateDir());
         config.put("processing.guarantee", job.exactlyOnce() ? "exactly_once_v2" : "at_least_once");
+        config.put("default.key.serde", Serdes.LongSerde.class);
+        config.put("default.value.serde", Serdes.LongSerde.class);
+        if (job.hasDefaults()) {
+            // A static member gets its tasks back after a crash without waiting for the session timeout.
+            config.put("group.instance.id", job.id());
+            return config;
+        }
         config.put("enable.transactional.statestores", hasTransactionalStores);
         config.put("commit.interval.ms", job.commitMs());
         config.put("num.stream.threads", job.threads());
         config.put("statestore.cache.max.bytes", job.cacheBytes());
         config.put("rocksdb.config.setter", SharedMemory.class);
-        config.put("default.key.serde", Serdes.LongSerde.class);
-        config.put("default.value.serde", Serdes.LongSerde.class);
         config.put("repartition.purge.interval.ms", Duration.ofDays(1).toMillis());
         config.put("producer.compression.type", job.compression());
         config.put("producer.batch.size", 256 << 10);

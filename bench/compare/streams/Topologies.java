@@ -15,8 +15,11 @@ import org.apache.kafka.streams.kstream.*;
 
 /** The workloads on Kafka Streams, operator for operator as in {@code bench/src/bin/compare/topologies}. */
 final class Topologies {
+    record Purchase(long id, long merchant, long cents, String currency, String terminal) { }
+
+    record Merchant(String name, String country, long rate) { }
+
     private static final Serde<Long> LONG = Serdes.Long();
-    private static final Serde<String> TEXT = Serdes.String();
     private static final Duration GRACE = Duration.ofDays(1);
     private static final TimeWindows TEN_SECONDS = TimeWindows.ofSizeAndGrace(Duration.ofSeconds(10), GRACE);
     private static final SessionWindows SESSIONS = SessionWindows.ofInactivityGapAndGrace(Duration.ofSeconds(10), GRACE);
@@ -84,16 +87,12 @@ final class Topologies {
             case "direct" -> sums(0);
             case "one" -> sums(1);
             case "two" -> sums(2);
-            case "echo" -> write(Long.class, stream(0, Long.class));
-            case "relay" -> writeText(text(0).filter((key, value) -> amount(value) % 10 != 0).mapValues(Topologies::triple));
-            case "text-count" -> write(Long.class, text(0).groupByKey().count().toStream());
-            case "windowed-count" -> text(0).groupByKey()
-                .windowedBy(TimeWindows.ofSizeAndGrace(Duration.ofSeconds(10), Duration.ofSeconds(1))).count().toStream()
-                .to(job.output(), Produced.with(WindowedSerdes.timeWindowedSerdeFrom(Long.class, 10_000), LONG));
-            case "stream-table-join" -> writeText(text(0)
-                .join(builder.table(job.inputs().get(1), Consumed.with(LONG, TEXT)), (left, right) -> left + "|" + right));
-            case "stream-stream-join" -> writeText(text(0).join(text(1), (left, right) -> left + "|" + right,
-                JoinWindows.ofTimeDifferenceAndGrace(Duration.ofSeconds(5), Duration.ofSeconds(1)), StreamJoined.with(LONG, TEXT, TEXT)));
+            case "payments" -> writeWindows(Long.class, stream(0, Purchase.class)
+                .map((card, purchase) -> KeyValue.pair(purchase.merchant(), purchase.cents()))
+                .join(table(1, Merchant.class), (cents, merchant) -> cents * merchant.rate(), Joined.with(LONG, LONG, json(Merchant.class)))
+                .groupByKey(grouped(Long.class)).windowedBy(TimeWindows.ofSizeAndGrace(Duration.ofMinutes(1), Duration.ofMinutes(1)))
+                .reduce(Long::sum).toStream());
+            case "shuffle" -> Shuffle.define(builder, job.inputs().get(0), job.output());
             default -> throw new IllegalArgumentException("unknown topology " + job.topology());
         }
         return builder.build();
@@ -112,25 +111,6 @@ final class Topologies {
             sums = sums.selectKey((key, value) -> key + 1).groupByKey().reduce(Long::sum).toStream();
         }
         write(Long.class, sums);
-    }
-
-    /** The number between the first and the second comma. */
-    private static int amount(String value) {
-        int from = value.indexOf(',') + 1;
-        return Integer.parseInt(value, from, value.indexOf(',', from), 10);
-    }
-
-    private static String triple(String value) {
-        int from = value.indexOf(',') + 1, to = value.indexOf(',', from);
-        return value.substring(0, from) + Integer.parseInt(value, from, to, 10) * 3 + value.substring(to);
-    }
-
-    private KStream<Long, String> text(int input) {
-        return builder.stream(job.inputs().get(input), Consumed.with(LONG, TEXT));
-    }
-
-    private void writeText(KStream<Long, String> results) {
-        results.to(job.output(), Produced.with(LONG, TEXT));
     }
 
     private static <V> Grouped<Long, V> grouped(Class<V> type) {

@@ -4,7 +4,6 @@ mod build_time;
 mod criterion;
 mod instructions;
 mod operators;
-mod ordering;
 mod replay;
 mod standalone;
 mod statistics;
@@ -57,8 +56,6 @@ enum Benchmark {
         #[arg(long)]
         messages: Option<usize>,
     },
-    /// The native consumer compared with librdkafka.
-    Consume(ForwardedArguments),
     /// What restarts and failures of instances and brokers cost an ordinary service, beside Kafka Streams.
     Drill(ForwardedArguments),
     /// The CPU time and latency of `StreamsBuilder::exact()` compared with `like_kafka_streams()`.
@@ -79,12 +76,12 @@ enum Benchmark {
     Replay(ForwardedArguments),
     /// The traffic of `exact()` and `like_kafka_streams()` with many partitions.
     Scale(ForwardedArguments),
+    /// A small application at ordinary rates, beside Kafka Streams.
+    Small(ForwardedArguments),
     /// The best and median time of each kind of operator.
     Operators(operators::Options),
     /// Instructions per record of operators, counted by valgrind.
     Instructions(instructions::Options),
-    /// Instructions per record with and without ordering, compared with a released commit.
-    Ordering(ordering::Options),
     /// The CPU time and the LLVM IR that an application takes to compile, compared with a released commit.
     Build(build_time::Options),
 }
@@ -95,7 +92,7 @@ pub(crate) fn run(options: &Options) -> Result {
         Some(Benchmark::Latency(forwarded)) => with_kafka_streams("compare", Some("latency"), forwarded),
         Some(Benchmark::Peer(forwarded)) => with_kafka_streams("compare", None, forwarded),
         Some(Benchmark::Connectors { filter, messages }) => crate::connectors::bench(filter.as_deref(), *messages),
-        Some(Benchmark::Consume(forwarded)) => with_kafka_streams("compare", Some("consume"), forwarded),
+        Some(Benchmark::Small(forwarded)) => with_kafka_streams("compare", Some("small"), forwarded),
         Some(Benchmark::Drill(ForwardedArguments { arguments })) => {
             prerequisites::ensure(WITH_KAFKA_STREAMS)?;
             run::run(run::program_for_tests("drill")?.args(arguments))
@@ -124,7 +121,6 @@ pub(crate) fn run(options: &Options) -> Result {
         }
         Some(Benchmark::Operators(options)) => operators::run(options),
         Some(Benchmark::Instructions(options)) => instructions::run(options),
-        Some(Benchmark::Ordering(options)) => ordering::run(options),
         Some(Benchmark::Build(options)) => build_time::run(options),
         None => run_criterion(&options.arguments),
     }

@@ -1,4 +1,4 @@
-//! Plain loops over a Kafka client, which show the overhead of the runtime and the cost of each client.
+//! The workload `filter` as a plain loop over the Kafka client, which shows the overhead of the runtime.
 use std::{
     sync::{Arc, mpsc::Receiver},
     thread,
@@ -19,7 +19,6 @@ use nexmark::event::Bid;
 use crate::{
     broker::{TIMEOUT, ThreadWaker},
     engine::Job,
-    topologies::small::{is_kept, triple},
 };
 
 /// The maximum number of records per `fetch` call. A Millstream task uses the same limit.
@@ -30,18 +29,16 @@ pub(crate) fn serve(job: &Job, commands: &Receiver<String>) -> Result<(), BoxErr
     let properties = [("compression.type".to_owned(), job.compression.clone())];
     let cluster = KafkaCluster::connect_with(job.client.into(), &job.bootstrap, &properties)?;
     let config = ProducerConfig::new(&job.id, job.exactly_once.then_some(job.id.as_str()), TIMEOUT);
-    let producer = (job.topology != "consume").then(|| cluster.producer(&config, Arc::new(ThreadWaker::current())));
-    let mut producer = producer.transpose()?;
-    if let Some(producer) = producer.as_mut().filter(|_| job.exactly_once) {
+    let mut producer = cluster.producer(&config, Arc::new(ThreadWaker::current()))?;
+    if job.exactly_once {
         poll_until_done(|| producer.poll_init_transactions())?;
     }
     println!("ok");
     for command in commands {
-        match (command.as_str(), &mut producer) {
-            ("finish", None) => println!("ok {:016x}", checksum(job, &cluster)?),
-            ("finish", Some(producer)) => relay(job, &cluster, producer.as_mut()).map(|()| println!("ok"))?,
-            _ => println!("ok"),
+        if command == "finish" {
+            relay(job, &cluster, producer.as_mut())?;
         }
+        println!("ok");
     }
     Ok(())
 }
@@ -80,34 +77,12 @@ fn read(
     Ok(())
 }
 
-/// Returns a checksum of the input. It reads only a small part of each record, so that it adds no measurable cost. The
-/// result does not depend on the order of partitions.
-fn checksum(job: &Job, cluster: &KafkaCluster) -> Result<u64, BoxError> {
-    let mut sum = 0_u64;
-    read(job, cluster, |_, batch| {
-        for record in (0..batch.len()).map(|index| batch.get(index)) {
-            let length = |part: Option<&[u8]>| part.map_or(1, |part| part.len() as u64 + 2);
-            let last = record.value.and_then(<[u8]>::last).copied().unwrap_or_default();
-            let one =
-                length(record.key) ^ length(record.value) << 8 ^ (record.timestamp as u64) << 20 ^ u64::from(last);
-            sum = sum.wrapping_add(one.wrapping_mul(record.offset as u64 | 1));
-        }
-        Ok(())
-    })?;
-    Ok(sum)
-}
-
 /// Writes the result for a value, and returns whether there is one.
-fn transform(is_json: bool, value: &[u8], out: &mut Vec<u8>) -> Result<bool, BoxError> {
-    let value = std::str::from_utf8(value)?;
+fn transform(value: &[u8], out: &mut Vec<u8>) -> Result<bool, BoxError> {
+    let bid: Bid = serde_json::from_str(std::str::from_utf8(value)?)?;
     out.clear();
-    if is_json {
-        let bid: Bid = serde_json::from_str(value)?;
-        if is_high(&bid) {
-            serde_json::to_writer(&mut *out, &Price::of(&bid))?;
-        }
-    } else if is_kept(value) {
-        *out = triple(value).into_bytes();
+    if is_high(&bid) {
+        serde_json::to_writer(&mut *out, &Price::of(&bid))?;
     }
     Ok(!out.is_empty())
 }
@@ -116,7 +91,7 @@ fn relay(job: &Job, cluster: &KafkaCluster, producer: &mut dyn Producer) -> Resu
     let topic = producer.topic(&job.output)?;
     let partitions = producer.partition_count(topic)?;
     let (mut offsets, mut committed) = (Vec::<OffsetToCommit>::new(), Instant::now());
-    let (is_json, mut value) = (job.topology == "filter", Vec::new());
+    let mut value = Vec::new();
     read(job, cluster, |partition, batch| {
         if job.exactly_once && !offsets.is_empty() && committed.elapsed() >= millis(job.commit_ms) {
             commit(job, producer, &std::mem::take(&mut offsets))?;
@@ -126,7 +101,7 @@ fn relay(job: &Job, cluster: &KafkaCluster, producer: &mut dyn Producer) -> Resu
             producer.begin_transaction()?;
         }
         for record in (0..batch.len()).map(|index| batch.get(index)) {
-            if !transform(is_json, record.value.unwrap_or_default(), &mut value)? {
+            if !transform(record.value.unwrap_or_default(), &mut value)? {
                 continue;
             }
             let record = ProducerRecord {

@@ -12,6 +12,7 @@ use millstream::{
     internal::cluster::{GroupClient, GroupRequest, GroupResponse, Waker},
     prelude::*,
 };
+use millstream_bench::broker::create_topic;
 use millstream_test_broker::{JvmCluster, ServerConfig, free_ports};
 
 use crate::{
@@ -21,6 +22,8 @@ use crate::{
 };
 
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(30);
+/// How many times a second live input is sent.
+const LIVE_REQUESTS: u32 = 100;
 
 #[derive(Clone)]
 pub(crate) struct Input {
@@ -116,8 +119,19 @@ impl Broker {
         self.server.pids()
     }
 
-    pub(crate) fn create(&self, topic: &str) -> Result<(), BoxError> {
-        Ok(self.cluster.create_topics(&[topic], self.partitions)?)
+    /// Returns the number of requests so far on connections through the relay.
+    pub(crate) fn relayed_requests(&self) -> u64 {
+        self.relay.requests()
+    }
+
+    pub(crate) fn create(&mut self, topic: &str, has_broker_time: bool) -> Result<(), BoxError> {
+        let kind = if has_broker_time { "LogAppendTime" } else { "CreateTime" };
+        create_topic(
+            self.admin.as_mut(),
+            topic,
+            self.partitions,
+            &[("message.timestamp.type", kind)],
+        )
     }
 
     /// Returns a topic with this data, which is written on first use.
@@ -128,13 +142,20 @@ impl Broker {
         }
         // The name is unique, so that a retry after a failed write does not reuse the half-written topic.
         let topic = format!("input-{}", UNIX_EPOCH.elapsed()?.as_micros());
-        self.create(&topic)?;
-        let input = self.write(topic, data, records, compression)?;
+        self.create(&topic, data == Data::Random)?;
+        let input = self.write(topic, (data, records), compression, None)?;
         self.shared.insert(key, input.clone());
         Ok(input)
     }
 
-    pub(crate) fn write(&self, topic: String, data: Data, records: u64, compression: &str) -> Result<Input, BoxError> {
+    /// Writes as fast as possible, or `rate` records a second.
+    pub(crate) fn write(
+        &self,
+        topic: String,
+        (data, records): (Data, u64),
+        compression: &str,
+        rate: Option<u32>,
+    ) -> Result<Input, BoxError> {
         let properties = [
             ("compression.type", compression),
             ("batch.size", "65536"),
@@ -144,11 +165,17 @@ impl Broker {
             &self.bootstrap(None),
             &properties.map(|(k, v)| (k.to_owned(), v.to_owned())),
         )?;
-        let (mut writer, mut bytes) = (cluster.writer::<i64, Vec<u8>>(&topic, I64Serde, BytesSerde)?, 0);
-        for record in data.generate(records, self.start_ms) {
+        let mut writer = cluster.writer::<Option<i64>, Vec<u8>>(&topic, <Option<i64>>::default_serde(), BytesSerde)?;
+        let (start, mut bytes) = (Instant::now(), 0);
+        for (n, record) in (0_u32..).zip(data.generate(records, self.start_ms)) {
+            if let Some(rate) = rate.filter(|rate| n.is_multiple_of(rate.div_ceil(LIVE_REQUESTS))) {
+                writer.flush()?;
+                thread::sleep((seconds(n.into()) / rate).saturating_sub(start.elapsed()));
+            }
             let (key, value, time) = record?;
             bytes += value.len() as u64;
-            writer.send_at(key.cast_signed(), value, time.cast_signed())?;
+            let key = (data != Data::Random).then_some(key.cast_signed());
+            writer.send_at(key, value, time.cast_signed())?;
         }
         writer.flush()?;
         Ok(Input { topic, records, bytes })

@@ -1,4 +1,4 @@
-//! Runs an *engine* (Millstream, Kafka Streams or Flink) in a child process. The engine prints `ok` once it has
+//! Runs an *engine* (Millstream or Kafka Streams) in a child process. The engine prints `ok` once it has
 //! started. It then reads one command per line, and replies to each with `ok [NOTE]` or `error TEXT`.
 //!
 //! | Command | The engine replies when |
@@ -24,7 +24,6 @@ use crate::{instance, options::Options};
 
 /// The first start downloads libraries and compiles.
 const LAUNCH_TIMEOUT: Duration = Duration::from_secs(600);
-const MIMALLOC: &str = "libmimalloc.so.2";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, ValueEnum)]
 pub(crate) enum Engine {
@@ -37,19 +36,11 @@ pub(crate) enum Engine {
     KafkaStreams,
     /// Kafka Streams with `enable.transactional.statestores`.
     KafkaStreamsTransactional,
-    /// Flink with state in RocksDB.
-    Flink,
-    /// Flink with state on the heap.
-    FlinkHeap,
 }
 
 impl Engine {
     pub(crate) fn is_java(self) -> bool {
         !matches!(self, Self::Millstream | Self::OtherBuild | Self::Bare)
-    }
-
-    pub(crate) fn is_flink(self) -> bool {
-        matches!(self, Self::Flink | Self::FlinkHeap)
     }
 }
 
@@ -61,8 +52,6 @@ impl fmt::Display for Engine {
             Self::Bare => "Bare loop",
             Self::KafkaStreams => "Kafka Streams",
             Self::KafkaStreamsTransactional => "Kafka Streams (transactional stores)",
-            Self::Flink => "Flink (RocksDB)",
-            Self::FlinkHeap => "Flink (heap)",
         })
     }
 }
@@ -85,7 +74,7 @@ impl From<Client> for millstream::cluster::kafka::Client {
     }
 }
 
-#[derive(Serialize, Deserialize)]
+#[derive(Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Job {
     /// The application ID, and the prefix of all topics that are not shared.
@@ -109,6 +98,8 @@ pub(crate) struct Job {
     pub(crate) cache_bytes: usize,
     /// Records per input partition that Kafka Streams may process before the measurement, to open its stores.
     pub(crate) lead_in: u64,
+    /// The job is exactly-once with otherwise default settings, and is never paused.
+    pub(crate) has_defaults: bool,
 }
 
 /// An engine that runs as a child process. Dropping it kills the process.
@@ -127,13 +118,12 @@ impl Process {
             Engine::OtherBuild => (options.against.clone().ok_or("no other build")?, &[instance::ARGUMENT]),
             Engine::KafkaStreams => (launcher.into(), &["streams"]),
             Engine::KafkaStreamsTransactional => (launcher.into(), &["streams", "transactional"]),
-            Engine::Flink => (launcher.into(), &["flink", "rocksdb"]),
-            Engine::FlinkHeap => (launcher.into(), &["flink", "hashmap"]),
         };
-        let preloads = options.mimalloc && engine == Engine::Millstream;
+        let preload = options.preload.as_deref().filter(|_| engine == Engine::Millstream);
         let mut child = Command::new(&program)
             .args(arguments)
-            .envs(preloads.then_some(("LD_PRELOAD", MIMALLOC)))
+            .envs(preload.map(|library| ("LD_PRELOAD", library)))
+            .envs(options.java_options.map(|flags| ("JAVA_OPTS", flags)))
             .envs(options.memory_mib.map(|mib| (instance::MEMORY, format!("{mib}MiB"))))
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
@@ -153,9 +143,11 @@ impl Process {
             is_busy: true,
         };
         process.read_reply(LAUNCH_TIMEOUT)?.ok_or("the engine did not start")?;
-        // Check that mimalloc is loaded. If an `LD_PRELOAD` library is missing, the dynamic loader only warns.
-        if preloads && !std::fs::read_to_string(format!("/proc/{}/maps", process.id()))?.contains(MIMALLOC) {
-            return Err(format!("{MIMALLOC} was not found; install mimalloc").into());
+        // If an `LD_PRELOAD` library is missing, the dynamic loader only warns.
+        if let Some(library) = preload
+            && !std::fs::read_to_string(format!("/proc/{}/maps", process.id()))?.contains(library)
+        {
+            return Err(format!("{library} was not found; install it").into());
         }
         Ok(process)
     }

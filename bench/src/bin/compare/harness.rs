@@ -5,12 +5,13 @@ use std::{
     time::{Duration, Instant},
 };
 
-use millstream_bench::{BoxError, usage::Usage};
+use millstream_bench::BoxError;
 
 use crate::{
     broker::{Broker, Input},
     digest::Digest,
     engine::{Engine, Job, Process},
+    input::Data,
     measurement::Measurement,
     options::Options,
     pair::{Partner, pin},
@@ -116,7 +117,7 @@ impl<'a> Harness<'a> {
     fn inputs(&mut self, options: &Options, workload: &Workload, records: u64) -> Result<Vec<Input>, BoxError> {
         self.broker.partitions = options.partitions.into();
         let shares = workload.records_per_input(records);
-        shares
+        (shares.filter(|_| workload.measure == Measure::Processing))
             .map(|(data, share)| self.broker.input(data, share, workload.compression))
             .collect()
     }
@@ -151,7 +152,10 @@ impl<'a> Harness<'a> {
         let options = workload.options(options);
         let inputs = self.inputs(&options, workload, records)?;
         let is_cold = self.restarted.contains(&engine);
-        let measure = |job: &mut Measurement<'_>| job.measure_backlog(workload, &inputs);
+        let measure = |job: &mut Measurement<'_>| match workload.measure {
+            Measure::Live(rate) => job.measure_live(workload, records, rate),
+            _ => job.measure_backlog(workload, &inputs),
+        };
         let read = |broker: &Broker, job: &Job| Digest::read(&broker.cluster, &job.output, workload.output);
         let (samples, digest) = self.run_job(&options, workload, engine, &inputs, measure, read)?;
         Ok(Run {
@@ -178,7 +182,7 @@ impl<'a> Harness<'a> {
     ) -> Result<(Vec<Sample>, T), BoxError> {
         let state = tempfile::tempdir()?;
         let job = self.job(options, workload, engine, inputs, state.path())?;
-        let reuses_process = engine.is_java() && workload.measure != Measure::Restart;
+        let reuses_process = engine.is_java();
         let mut process = match reuses_process.then(|| self.jvms.remove(&engine)).flatten() {
             Some(process) => process,
             None => Process::start(engine, options)?,
@@ -187,7 +191,6 @@ impl<'a> Harness<'a> {
             pin(process.id())?;
         }
         let timeout = options.timeout(workload, inputs.iter().map(|input| input.records).sum());
-        let before = Usage::of(process.id())?;
         let samples = measure(&mut Measurement {
             broker: &mut self.broker,
             process: &mut process,
@@ -197,15 +200,15 @@ impl<'a> Harness<'a> {
             timeout,
             partner: self.partner.as_ref(),
         });
-        let stopped = process.call("stop", timeout).and_then(|_| Usage::of(process.id()));
+        let stopped = process.call("stop", timeout);
         if reuses_process && stopped.is_ok() {
             self.jvms.insert(engine, process);
         } else {
             drop(process);
             self.restarted.extend(reuses_process.then_some(engine));
         }
-        let run = samples.and_then(|mut samples| {
-            samples[0].job_cpu_s = stopped?.cpu_s - before.cpu_s;
+        let run = samples.and_then(|samples| {
+            stopped?;
             self.broker.wait_for_markers(&job)?;
             Ok((samples, read(&self.broker, &job)?))
         });
@@ -225,10 +228,11 @@ impl<'a> Harness<'a> {
     ) -> Result<Job, BoxError> {
         self.jobs += 1;
         let id = format!("job{}-{}", self.jobs, workload.name);
-        let has_own_input = workload.second_stage.is_some() || workload.measure == Measure::Latency;
+        let has_own_input = workload.second_stage.is_some() || workload.measure != Measure::Processing;
         let (output, second) = (format!("{id}-out"), has_own_input.then(|| format!("{id}-in")));
-        for topic in second.iter().chain([&output]) {
-            self.broker.create(topic)?;
+        self.broker.create(&output, false)?;
+        if let Some(topic) = &second {
+            self.broker.create(topic, workload.inputs == [Data::Random])?;
         }
         let records: u64 = inputs.iter().map(|input| input.records).sum();
         // Kafka Streams makes blocking calls, so it gets a thread for each partition to make them concurrent.
@@ -246,15 +250,12 @@ impl<'a> Harness<'a> {
             commit_when_idle: options.commit_when_idle,
             exactly_once: !options.at_least_once,
             client: options.client,
-            bare: options.bare || engine == Engine::Bare,
+            bare: engine == Engine::Bare,
             exact: options.exact && engine == Engine::Millstream,
             state_bytes: options.state_mib << 20,
             cache_bytes: options.cache_mib << 20,
-            lead_in: if options.small_records {
-                0
-            } else {
-                records / 200 / inputs.len().max(1) as u64 / u64::from(options.partitions)
-            },
+            lead_in: records / 200 / inputs.len().max(1) as u64 / u64::from(options.partitions),
+            has_defaults: false,
         })
     }
 }

@@ -1,10 +1,11 @@
 //! Millstream's side of the commands in [`crate::engine`].
 use std::{
-    sync::mpsc::{self, RecvTimeoutError},
+    sync::mpsc::{self, Receiver, RecvTimeoutError},
     time::{Duration, Instant},
 };
 
 use millstream::prelude::*;
+use tokio::runtime::Runtime;
 
 use crate::{bare, engine::Job, topologies};
 
@@ -58,7 +59,10 @@ fn run() -> Result<(), BoxError> {
     if job.bare {
         return bare::serve(&job, &commands);
     }
-    let runtime = tokio::runtime::Runtime::new()?;
+    let runtime = Runtime::new()?;
+    if job.has_defaults {
+        return serve_with_defaults(&job, &commands, &runtime);
+    }
     let is_restart = job.state_dir.read_dir().is_ok_and(|mut files| files.next().is_some());
     let app = runtime.block_on(KafkaStreams::with_config(config(&job)?).start(topologies::build(&job)?))?;
     let handle = app.handle();
@@ -99,6 +103,22 @@ fn run() -> Result<(), BoxError> {
             _ => break,
         }
     }
+    runtime.block_on(app.close(CloseOptions::default()))?;
+    println!("ok");
+    Ok(())
+}
+
+/// Runs a job until the next command. Nothing polls meanwhile, because the wake-ups of the process are counted.
+fn serve_with_defaults(job: &Job, commands: &Receiver<String>, runtime: &Runtime) -> Result<(), BoxError> {
+    let config = StreamsConfig::new(&job.id)
+        .bootstrap_servers(&job.bootstrap)
+        .state_dir(&job.state_dir)
+        .processing_guarantee(ProcessingGuarantee::ExactlyOnce)
+        .read_env("COMPARE_")?;
+    let app = runtime.block_on(KafkaStreams::with_config(config).start(topologies::build(job)?))?;
+    runtime.block_on(app.until_running(TIMEOUT))?;
+    println!("ok");
+    commands.recv()?;
     runtime.block_on(app.close(CloseOptions::default()))?;
     println!("ok");
     Ok(())

@@ -1,4 +1,4 @@
-//! Runs the same workloads on Millstream, Kafka Streams and Flink, and compares their costs and outputs.
+//! Runs the same workloads on Millstream and Kafka Streams, and compares their costs and outputs.
 #![expect(clippy::print_stdout, reason = "the results are the program's output")]
 mod bare;
 mod broker;
@@ -27,9 +27,8 @@ fn main() -> Result<(), BoxError> {
     match std::env::args().nth(1).as_deref() {
         Some(instance::ARGUMENT) => return instance::serve(),
         Some(latency::ARGUMENT) => return latency::run(),
-        Some("consume") => return small::consume::run(),
-        Some(suite) if !suite.starts_with('-') => {}
-        _ => return small::run(),
+        Some(small::ARGUMENT) => return small::run(),
+        _ => {}
     }
     let mut options = Options::parse();
     if options.against.is_some() {

@@ -13,7 +13,7 @@ use crate::{
     options::Options,
     pair::Partner,
     report::Sample,
-    workloads::{Measure, Workload},
+    workloads::Workload,
 };
 
 const POLL: Duration = Duration::from_millis(40);
@@ -34,11 +34,10 @@ impl Measurement<'_> {
     pub(crate) fn measure_backlog(&mut self, workload: &Workload, inputs: &[Input]) -> Result<Vec<Sample>, BoxError> {
         let (options, startup_s) = (self.options, self.start()?.startup_s);
         let records = inputs.iter().map(|input| input.records).sum();
-        let restart = (workload.measure == Measure::Restart)
-            .then(|| self.restart(records / 2))
-            .transpose()?;
-        let first = self.measure_stage(workload.name, records, inputs.iter().map(|input| input.bytes).sum())?;
-        let mut samples = vec![restart.unwrap_or(Sample { startup_s, ..first })];
+        let first = self.measure_stage(workload.name, records, |_| {
+            Ok(inputs.iter().map(|input| input.bytes).sum())
+        })?;
+        let mut samples = vec![Sample { startup_s, ..first }];
         if !self.engine.is_java() && !self.job.bare {
             samples[0].note += &format!("; started in {startup_s:.1} s");
         }
@@ -53,12 +52,12 @@ impl Measurement<'_> {
                 Data::FewerLookups => (records * 2 / 3, records * 2 / 3),
                 _ => (records, records),
             };
-            let input = self.broker.write(topic.clone(), data, written, workload.compression)?;
-            samples.push(self.measure_stage(name, counted, input.bytes)?);
+            let input = self
+                .broker
+                .write(topic.clone(), (data, written), workload.compression, None)?;
+            samples.push(self.measure_stage(name, counted, |_| Ok(input.bytes))?);
         }
-        if workload.measure == Measure::Restoration {
-            samples[0] = self.restore()?;
-        } else if options.restore && !self.engine.is_java() {
+        if options.restore && !self.engine.is_java() {
             let Sample {
                 records,
                 seconds,
@@ -68,6 +67,20 @@ impl Measurement<'_> {
             samples[0].note += &format!("; restored {records} records in {seconds:.1} s, {cpu_s:.1} s of CPU");
         }
         Ok(samples)
+    }
+
+    /// Measures the processing of records that are written at `rate` meanwhile.
+    pub(crate) fn measure_live(
+        &mut self,
+        workload: &Workload,
+        records: u64,
+        rate: u32,
+    ) -> Result<Vec<Sample>, BoxError> {
+        self.start()?;
+        let (topic, data) = (self.job.inputs[0].clone(), workload.inputs[0]);
+        let write = |broker: &Broker| broker.write(topic, (data, records), workload.compression, Some(rate));
+        let stage = self.measure_stage(workload.name, records, |broker| Ok(write(broker)?.bytes))?;
+        Ok(vec![stage])
     }
 
     /// Starts the job and measures until all tasks are running. `Sample::records` is the number of restored records.
@@ -102,25 +115,13 @@ impl Measurement<'_> {
         self.start()
     }
 
-    /// Kills the engine when its lag has fallen to `lag`, and measures a new process until all tasks run.
-    fn restart(&mut self, lag: u64) -> Result<Sample, BoxError> {
-        let (mut group, resumed) = (self.broker.group(self.job)?, Instant::now());
-        self.process.call("resume", self.timeout)?;
-        while self.broker.lag(&mut group)? > lag.cast_signed() {
-            if self.process.read_reply(POLL)?.is_some() || resumed.elapsed() > self.timeout {
-                return Err("the engine has not processed half of its input".into());
-            }
-        }
-        self.process.kill();
-        let killed = Instant::now();
-        *self.process = Process::start(self.engine, self.options)?;
-        let mut sample = self.start()?;
-        (sample.startup_s, sample.cpu_s) = (killed.elapsed().as_secs_f64(), Usage::of(self.process.id())?.cpu_s);
-        Ok(sample)
-    }
-
-    /// Resumes the paused engine, and measures until all results are committed.
-    fn measure_stage(&mut self, name: &'static str, records: u64, input_bytes: u64) -> Result<Sample, BoxError> {
+    /// Resumes the paused engine, and measures until all results are committed. `complete_input` returns the input's size.
+    fn measure_stage(
+        &mut self,
+        name: &'static str,
+        records: u64,
+        complete_input: impl FnOnce(&Broker) -> Result<u64, BoxError>,
+    ) -> Result<Sample, BoxError> {
         let (pid, timeout) = (self.process.id(), self.timeout);
         let mut group = self.broker.group(self.job)?;
         let bytes_before = self.broker.topic_bytes_of(self.job)?;
@@ -128,15 +129,11 @@ impl Measurement<'_> {
         self.partner.map(Partner::wait).transpose()?;
         let (before, start, mut peak_mib) = (Usage::of(pid)?, Instant::now(), 0.0_f64);
         self.process.call("resume", timeout)?;
-        let mut lag = None;
+        let (input_bytes, mut lag) = (complete_input(self.broker)?, None);
         let mut note = loop {
             if lag != Some(0) {
-                // Flink and `bare` jobs have no group whose lag could be read. They stop at the end of their input.
-                lag = Some(if self.engine.is_flink() || self.job.bare {
-                    0
-                } else {
-                    self.broker.lag(&mut group)?
-                });
+                // A `bare` job has no group whose lag could be read. It stops at the end of its input.
+                lag = Some(if self.job.bare { 0 } else { self.broker.lag(&mut group)? });
                 if lag == Some(0) {
                     self.process.send("finish")?;
                 }

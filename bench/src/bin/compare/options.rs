@@ -6,7 +6,7 @@ use clap::{Parser, ValueEnum, value_parser};
 use crate::{
     engine::{Client, Engine},
     input::{Data, PROFILE_BYTES},
-    workloads::{ALLOCATOR, BACKLOG, FEATURES, REAL, RECOMMENDATIONS, SCALING, SUSTAINED, Workload},
+    workloads::{BACKLOG, FEATURES, REAL, RECOMMENDATIONS, SCALING, SHUFFLE, SUSTAINED, Workload},
 };
 
 #[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -15,24 +15,24 @@ enum Suite {
     Real,
     /// The six kinds of work with larger inputs and state.
     Sustained,
+    /// The workload of ShuffleBench, on a backlog and live.
+    Shuffle,
     /// Async calls, rolling features, timers and TTL.
     Features,
     /// The neighbours of each item, from the file `--clicks`.
     Recommendations,
     /// Millstream alone, with more state, partitions, latency and threads.
     Scaling,
-    /// Millstream alone, with the system's allocator and with mimalloc.
-    Allocator,
     /// Millstream alone, with and without `commit_when_idle`.
     Backlog,
 }
 
-/// Compares Millstream with Kafka Streams and Flink on a local broker. See bench/README.md for the method.
+/// Compares Millstream with Kafka Streams on a local broker. See bench/README.md for the method.
 #[derive(Clone, Parser)]
 pub(crate) struct Options {
     #[arg(value_enum)]
     suite: Suite,
-    /// Workloads to run, separated by commas. Default: all of the suite, or with Flink those that it has.
+    /// Workloads to run, separated by commas. Default: all of the suite.
     #[arg(long, value_delimiter = ',')]
     rows: Vec<String>,
     /// Engines to run, separated by commas.
@@ -52,12 +52,12 @@ pub(crate) struct Options {
     #[arg(long)]
     table_mb: Option<u32>,
     /// Partitions of each topic.
-    #[arg(long, default_value_t = 12, value_parser = value_parser!(u16).range(1..))]
+    #[arg(long, default_value_t = 12, default_value_if("suite", "shuffle", "100"), value_parser = value_parser!(u16).range(1..))]
     pub(crate) partitions: u16,
-    /// Stream threads, and Flink's parallelism.
+    /// Stream threads.
     #[arg(long, default_value_t = 1, value_parser = value_parser!(u16).range(1..))]
     pub(crate) threads: u16,
-    /// Commit interval. Flink's checkpoint interval is at least a second.
+    /// Commit interval.
     #[arg(long, default_value_t = 100)]
     pub(crate) commit_ms: u64,
     /// Builds Millstream's topologies with `exact()`, but not those of `--against`.
@@ -84,9 +84,15 @@ pub(crate) struct Options {
     /// Skips the second measurement of a workload, such as the join after loading a table.
     #[arg(long)]
     pub(crate) load_only: bool,
-    /// Preloads the system's mimalloc into Millstream, but not into the build of `--against`.
+    /// Preloads an allocator, such as `libjemalloc.so.2`, into Millstream, but not into the build of `--against`.
+    #[arg(long, value_name = "LIBRARY")]
+    pub(crate) preload: Option<String>,
+    /// Runs all engines at-least-once.
     #[arg(long)]
-    pub(crate) mimalloc: bool,
+    pub(crate) at_least_once: bool,
+    /// Millstream's Kafka client.
+    #[arg(long, value_enum, default_value = "native")]
+    pub(crate) client: Client,
     /// Runs of each workload. Default: 3, but 1 for the workloads that take long or mostly wait.
     #[arg(long, value_parser = value_parser!(u16).range(1..))]
     runs: Option<u16>,
@@ -103,17 +109,9 @@ pub(crate) struct Options {
     /// The script that starts the Java engines.
     #[arg(long, default_value = "bench/compare/run")]
     pub(crate) launcher: PathBuf,
-    /// True in the suite with small records, where Kafka Streams must not process records before the measurement.
-    /// Only that suite sets the fields below.
+    /// Replaces the heap and collector flags of the launcher.
     #[arg(skip)]
-    pub(crate) small_records: bool,
-    #[arg(skip)]
-    pub(crate) at_least_once: bool,
-    #[arg(skip)]
-    pub(crate) client: Client,
-    /// A plain loop over the client replaces Millstream.
-    #[arg(skip)]
-    pub(crate) bare: bool,
+    pub(crate) java_options: Option<&'static str>,
 }
 
 impl Options {
@@ -127,18 +125,14 @@ impl Options {
             Suite::Features => FEATURES,
             Suite::Recommendations => RECOMMENDATIONS,
             Suite::Scaling => SCALING,
-            Suite::Allocator => ALLOCATOR,
+            Suite::Shuffle => SHUFFLE,
             Suite::Backlog => BACKLOG,
         };
         let names: Vec<_> = all.iter().map(|workload| workload.name).collect();
         if let Some(unknown) = self.rows.iter().find(|row| !names.contains(&row.as_str())) {
             return Err(format!("no workload `{unknown}`; choose from {}", names.join(", ")));
         }
-        let with_flink = self.engines.iter().any(|engine| engine.is_flink());
-        let is_chosen = |workload: &&Workload| match self.rows.as_slice() {
-            [] => !with_flink || workload.runs_on(Engine::Flink),
-            rows => rows.iter().any(|row| row == workload.name),
-        };
+        let is_chosen = |workload: &&Workload| self.rows.is_empty() || self.rows.iter().any(|row| row == workload.name);
         let can_run = |workload: &&Workload| self.engines.iter().any(|engine| workload.runs_on(*engine));
         let chosen: Vec<_> = all.iter().filter(is_chosen).filter(can_run).collect();
         if chosen.is_empty() {
@@ -154,7 +148,8 @@ impl Options {
     }
 
     pub(crate) fn warm_up_records(&self, workload: &Workload) -> u64 {
-        let divisor = if self.suite == Suite::Sustained { 10 } else { 2 };
+        let is_long = matches!(self.suite, Suite::Sustained | Suite::Shuffle);
+        let divisor = if is_long { 10 } else { 2 };
         self.records(workload).min(4 * workload.records) / divisor
     }
 
@@ -164,7 +159,7 @@ impl Options {
 
     pub(crate) fn time_limit(&self) -> Duration {
         let default = match (self.runs, self.suite) {
-            (Some(_), _) | (_, Suite::Sustained) => u32::MAX,
+            (Some(_), _) | (_, Suite::Sustained | Suite::Shuffle) => u32::MAX,
             (None, Suite::Real) => 14,
             (None, Suite::Recommendations) => 3,
             (None, _) => 5,
@@ -184,9 +179,19 @@ impl fmt::Display for Options {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(
             f,
-            "Exactly-once, {} partitions, {} thread(s), commits every {} ms, {} MiB for state, {} MiB of record cache, \
+            "{}, {} partitions, {} thread(s), commits every {} ms, {} MiB for state, {} MiB of record cache, \
              JVM warm-up of at least {} s.",
-            self.partitions, self.threads, self.commit_ms, self.state_mib, self.cache_mib, self.warm_up_seconds
+            if self.at_least_once {
+                "At-least-once"
+            } else {
+                "Exactly-once"
+            },
+            self.partitions,
+            self.threads,
+            self.commit_ms,
+            self.state_mib,
+            self.cache_mib,
+            self.warm_up_seconds
         )?;
         if let Some(ms) = self.round_trip_ms {
             write!(f, " {ms} ms of added round-trip time.")?;
@@ -200,8 +205,8 @@ impl fmt::Display for Options {
         if self.commit_when_idle {
             f.write_str(" Millstream commits when idle.")?;
         }
-        if self.mimalloc {
-            f.write_str(" Millstream uses mimalloc.")?;
+        if let Some(library) = &self.preload {
+            write!(f, " Millstream uses {library}.")?;
         }
         if cfg!(debug_assertions) {
             f.write_str(" **Millstream was not optimised.**")?;

@@ -24,8 +24,6 @@ pub(crate) struct Sample {
     pub(crate) state_mb: f64,
     /// The time until all tasks ran.
     pub(crate) startup_s: f64,
-    /// CPU time from before the start of the job until it has closed.
-    pub(crate) job_cpu_s: f64,
     /// The median, the 99th percentile and the maximum.
     pub(crate) latency_ms: [f64; 3],
     pub(crate) note: String,

@@ -10,10 +10,8 @@ use crate::{
 pub(crate) enum Measure {
     /// The processing of a backlog.
     Processing,
-    /// A start without local state, after the backlog.
-    Restoration,
-    /// A start after `kill -9` in the middle of the backlog.
-    Restart,
+    /// The processing of records that are written meanwhile, at this rate.
+    Live(u32),
     Latency,
 }
 
@@ -215,15 +213,19 @@ pub(crate) const SCALING: &[Workload] = &[
     }),
 ];
 
-pub(crate) const ALLOCATOR: &[Workload] = &[
-    FILTER.varied("filter", None, |_| {}),
-    FILTER.varied("filter-mimalloc", Some("filter"), |o| o.mimalloc = true),
-    WINDOWS.varied("windows", None, |_| {}),
-    WINDOWS.varied("windows-mimalloc", Some("windows"), |o| o.mimalloc = true),
-    FOREIGN_KEY.varied("foreign-key", None, |_| {}),
-    FOREIGN_KEY.varied("foreign-key-mimalloc", Some("foreign-key"), |o| o.mimalloc = true),
-    SESSIONS.varied("sessions", None, |_| {}),
-    SESSIONS.varied("sessions-mimalloc", Some("sessions"), |o| o.mimalloc = true),
+const SHUFFLED: Workload = Workload {
+    compression: "none",
+    ..workload("shuffle", &[Data::Random], 2_000_000, Output::Keys)
+};
+
+pub(crate) const SHUFFLE: &[Workload] = &[
+    SHUFFLED,
+    Workload {
+        name: "shuffle-live",
+        records: 200_000,
+        measure: Measure::Live(10_000),
+        ..SHUFFLED
+    },
 ];
 
 const BACKLOG_WINDOWS: Workload = Workload {
@@ -267,16 +269,12 @@ impl Workload {
             Engine::KafkaStreams | Engine::KafkaStreamsTransactional => {
                 self.expected_results.is_none() && self.vary.is_none()
             }
-            Engine::Flink | Engine::FlinkHeap => matches!(self.name, "q1" | "q5" | "q8" | "q11"),
         }
     }
 
     /// Divides the records among the inputs so that all cover the same period.
     pub(crate) fn records_per_input(&self, records: u64) -> impl Iterator<Item = (Data, u64)> {
         let total: u64 = self.inputs.iter().map(|data| data.proportion()).sum();
-        self.inputs.iter().map(move |&data| match data {
-            Data::Rows(keys) => (data, keys),
-            _ => (data, records * data.proportion() / total),
-        })
+        (self.inputs.iter()).map(move |&data| (data, records * data.proportion() / total))
     }
 }

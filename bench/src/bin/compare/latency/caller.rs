@@ -8,15 +8,10 @@ use std::{
 
 use millstream::{
     client::{RequestError, Requester},
-    cluster::StartOffset,
     prelude::*,
 };
 
-use crate::{
-    broker::TIMEOUT,
-    engine::Job,
-    input::{random, schedule},
-};
+use crate::input::{random, schedule};
 
 const CARDS: u64 = 1_000;
 /// How long requests are still sent after the measured period has ended.
@@ -38,8 +33,8 @@ impl Model {
 
 pub(super) struct Load {
     rate: u32,
-    /// The number of aggregations between a request and its reply. If 0, plain records are sent instead of requests.
-    pub(super) sums: usize,
+    /// The number of aggregations between a request and its reply.
+    sums: usize,
     /// The measured period, relative to the start of the load.
     pub(super) measured: Range<Duration>,
 }
@@ -91,42 +86,4 @@ pub(super) fn call(client: &Client, load: &Load, start: Instant) -> Result<Vec<D
         latencies.extend(load.measured.contains(&at).then_some(latency));
     }
     Ok(latencies)
-}
-
-/// Like [`call`], with plain records. Fails unless each comes back once.
-pub(super) fn echo(cluster: &KafkaCluster, job: &Job, load: &Load, start: Instant) -> Result<Vec<Duration>, BoxError> {
-    let times = || schedule(load.rate, load.measured.end + LEAD_OUT);
-    let write = || {
-        let (mut writer, mut sent_until) = (
-            cluster.writer::<i64, i64>(&job.inputs[0], I64Serde, I64Serde)?,
-            Duration::ZERO,
-        );
-        for (n, at) in times() {
-            if at > sent_until {
-                writer.flush()?;
-                thread::sleep(at.max(sent_until + millis(2)).saturating_sub(start.elapsed()));
-                sent_until = start.elapsed();
-            }
-            writer.send((random(n) % CARDS).cast_signed(), n.cast_signed())?;
-        }
-        writer.flush()
-    };
-    thread::scope(|scope| {
-        let writer = scope.spawn(write);
-        let mut reader = cluster.reader::<i64, i64>(&job.output, I64Serde, I64Serde, StartOffset::Earliest)?;
-        let (mut due, mut latencies) = (Vec::from_iter(times().map(|(_, at)| Some(at))), Vec::new());
-        for _ in 0..due.len() {
-            let Some(record) = reader.next(TIMEOUT)? else { break };
-            let at = due
-                .get_mut(record.value as usize)
-                .and_then(Option::take)
-                .ok_or("a record has come back twice")?;
-            latencies.extend(load.measured.contains(&at).then(|| start.elapsed().saturating_sub(at)));
-        }
-        writer.join().map_err(|_| "the writer has panicked")??;
-        if due.iter().any(Option::is_some) {
-            return Err("not every record has come back".into());
-        }
-        Ok(latencies)
-    })
 }

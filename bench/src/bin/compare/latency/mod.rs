@@ -209,24 +209,6 @@ impl Runner<'_, '_> {
     }
 }
 
-/// Measures a topology that forwards each record unchanged. The first ten seconds are an unmeasured warm-up.
-pub(crate) fn echo(
-    harness: &mut Harness<'_>,
-    common: &Common,
-    engine: Engine,
-    rate: u32,
-    length: u64,
-) -> Result<Sample, BoxError> {
-    let (sample, _) = measure(
-        harness,
-        common,
-        engine,
-        "echo",
-        &Load::new(rate, 0, seconds(10), length),
-    )?;
-    Ok(sample)
-}
-
 /// Runs one latency job. Returns its results together with the CPU and JIT seconds of the brokers.
 fn measure(
     harness: &mut Harness<'_>,
@@ -253,25 +235,18 @@ fn measure(
 
 fn apply_load(run: &Measurement<'_>, load: &Load, sample: &mut Sample) -> Result<[f64; 2], BoxError> {
     let (cluster, job) = (&run.broker.cluster, run.job);
-    let client: Option<caller::Client> = (load.sums > 0)
-        .then(|| cluster.requester(&job.inputs[0], &job.output))
-        .transpose()?;
-    let client = client.map(|client| {
-        client
-            .max_pending(usize::MAX)
-            .max_pending_bytes(1 << 30)
-            .timeout(TIMEOUT)
-    });
+    let client: caller::Client = cluster.requester(&job.inputs[0], &job.output)?;
+    let client = client
+        .max_pending(usize::MAX)
+        .max_pending_bytes(1 << 30)
+        .timeout(TIMEOUT);
     let (pid, brokers, start) = (run.process.id(), run.broker.pids(), Instant::now());
     let usage_at = |at: Duration| -> Result<_, BoxError> {
         thread::sleep((start + at).saturating_duration_since(Instant::now()));
         Ok([cpu_and_jit_s(&[pid])?, cpu_and_jit_s(&brokers)?])
     };
     let (before, after, latencies) = thread::scope(|scope| {
-        let calls = scope.spawn(|| match &client {
-            Some(client) => caller::call(client, load, start),
-            None => caller::echo(cluster, job, load, start),
-        });
+        let calls = scope.spawn(|| caller::call(&client, load, start));
         (usage_at(load.measured.start), usage_at(load.measured.end), calls.join())
     });
     let (before, after, latencies) = (before?, after?, latencies.map_err(|_| "the caller has panicked")??);

@@ -60,7 +60,7 @@ pub(super) struct Options {
     /// Cluster sizes, separated by commas. Every broker has a replica of every partition.
     #[arg(long, value_delimiter = ',', default_value = "1,3", value_parser = value_parser!(u16).range(1..=3))]
     pub(super) brokers: Vec<u16>,
-    /// Engines, separated by commas. Flink has none of these topologies.
+    /// Engines, separated by commas.
     #[arg(long, value_enum, value_delimiter = ',', default_value = "kafka-streams,millstream")]
     pub(super) engines: Vec<Engine>,
     /// Commit intervals of Kafka Streams. For each cluster and rate, the first topology selects the best.

@@ -1,9 +1,10 @@
 //! The workloads on Millstream, operator for operator as in `bench/compare/streams/Topologies.java`.
 pub(crate) mod features;
 mod model;
+pub(crate) mod payments;
 mod real;
 mod requests;
-pub(crate) mod small;
+mod shuffle;
 
 use millstream::prelude::*;
 use serde::{Serialize, de::DeserializeOwned};
@@ -45,7 +46,9 @@ pub(crate) fn build(job: &Job) -> Result<Topology, BoxError> {
         "two" => requests::sums(&app, 2),
         "slack" => requests::ordered_sums(&app, EventTime::ordered().slack(seconds(5))),
         "strict" => requests::ordered_sums(&app, EventTime::ordered()),
-        _ => small::build(&app)?,
+        "payments" => payments::sales(&app),
+        "shuffle" => shuffle::events(&app),
+        unknown => return Err(format!("unknown topology {unknown}").into()),
     }
     Ok(app.builder.build()?)
 }

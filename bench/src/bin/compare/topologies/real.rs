@@ -26,7 +26,7 @@ fn join_windows() -> JoinWindows {
     JoinWindows::of(minutes(1)).grace(GRACE)
 }
 
-fn window_key(key: &Windowed<i64>) -> String {
+pub(super) fn window_key(key: &Windowed<i64>) -> String {
     format!("{}@{}-{}", key.key, key.window.start, key.window.end)
 }
 

@@ -10,7 +10,7 @@ import java.util.List;
 interface Engine {
     record Job(String id, String topology, String bootstrap, List<String> inputs, String output, String stateDir,
                String compression, int threads, long commitMs, boolean commitWhenIdle, long stateBytes, long cacheBytes,
-               long leadIn, boolean exactlyOnce, String client, boolean bare, boolean exact) { }
+               long leadIn, boolean exactlyOnce, String client, boolean bare, boolean exact, boolean hasDefaults) { }
 
     void start(Job job) throws Exception;
 
