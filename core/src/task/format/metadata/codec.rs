@@ -7,7 +7,7 @@ use base64::{Engine, engine::general_purpose::STANDARD_NO_PAD};
 
 use super::{
     CommittedMetadata, HeldCount, OffsetMetadata,
-    envelope::{ENTRY_BYTES, HEAD_BYTES, MAX_METADATA_BYTES},
+    envelope::{ENTRY_BYTES, HEAD_BYTES},
     names::{self, legacy},
     packed,
 };
@@ -16,8 +16,6 @@ use crate::task::format::{HistoryPhase, Lineage, MovePhase, Pending, TableMarker
 /// Optional content is stored only while the text stays within this length. All offsets of a commit are written as one
 /// record batch, which brokers limit to 1 MiB.
 pub(super) const TARGET_LENGTH: usize = 300;
-/// The room for the entries that are added to an encoded text: the signature, and the request for a move.
-const RESERVED_LENGTH: usize = 96;
 
 impl OffsetMetadata {
     pub(crate) fn decode(text: &str) -> Self {
@@ -125,24 +123,8 @@ impl OffsetMetadata {
         self.to_envelope().encode()
     }
 
-    /// Encodes the metadata. If no form fits the broker's limit, it omits changelog positions, which only detect losses.
     pub(crate) fn encode_as(&self, is_compact: bool) -> String {
-        let envelope = self.to_envelope();
-        let (text, fits) = (envelope.encode_as(is_compact), |text: &str| {
-            text.len() + RESERVED_LENGTH <= MAX_METADATA_BYTES
-        });
-        if fits(&text) || self.changelogs.is_empty() || fits(&envelope.encode_dense()) {
-            return text;
-        }
-        if crate::log_throttle::left_out("offset metadata is full").is_some() {
-            tracing::warn!(
-                "the offset metadata has no room for the positions of all changelogs, so the loss of one may go unnoticed; \
-                 use fewer windows and joins on one source, or repartition() before some of them"
-            );
-        }
-        let mut shorter = self.clone();
-        shorter.changelogs.truncate(self.changelogs.len() / 2);
-        shorter.encode_as(is_compact)
+        self.to_envelope().encode_as(is_compact)
     }
 
     fn to_envelope(&self) -> CommittedMetadata {

@@ -231,14 +231,15 @@ fn of_final_windows(count: i64) -> (OffsetMetadata, impl Fn(i64) -> String) {
 }
 
 #[test]
-fn hundreds_of_clocks_fit_the_broker_limit_and_only_changelog_positions_give_way() {
-    for (count, changelogs, is_compact) in [(45, 45, true), (200, 64, true), (200, 64, false), (300, 32, true)] {
+fn hundreds_of_clocks_fit_the_broker_limit_and_nothing_gives_way_to_more() {
+    for (count, is_compact) in [(45, true), (200, true), (200, false), (300, true)] {
         let (metadata, store) = of_final_windows(count);
         let text = CommittedMetadata::signed(&metadata.encode_as(is_compact), i64::MIN);
-        assert!((CommittedMetadata::least_length(2 * count as usize)..=MAX_METADATA_BYTES).contains(&text.len()));
+        assert!(CommittedMetadata::least_length(2 * count as usize) <= text.len());
+        assert_eq!(text.len() <= MAX_METADATA_BYTES, count <= 200);
         let read = OffsetMetadata::decode(&text);
         assert_eq!(read.operators.clocks, metadata.operators.clocks);
-        assert_eq!(read.changelogs, metadata.changelogs[..changelogs]);
+        assert_eq!(read.changelogs, metadata.changelogs);
         for (n, (_, position)) in (0..).zip(&metadata.operators.named) {
             assert_eq!(
                 CommittedMetadata::value_of(&read.operators.named, &store(n)),
