@@ -22,7 +22,7 @@ use crate::{
     task::{
         order::{
             ChunkStore,
-            replay::{ReplayInput, ReplayTask, Round},
+            replay::{Host, ReplayInput, ReplayTask, Round},
         },
         task_name,
     },
@@ -172,17 +172,18 @@ impl<'a> Worker<'a> {
                 + MemoryShare::Uncommitted.bytes_of(resources.memory_bytes);
             task.graph().state().lend_row_cache(bytes / threads);
         }
-        let after_step = |task: &ReplayTask| match job.is_long && resources.must_commit(task.graph(), threads) {
-            true => commit(task),
-            false => Ok(()),
+        let sharing = if job.is_long { threads } else { resources.databases };
+        let host = Host {
+            wait: &|| thread::park_timeout(CALL_WAIT),
+            must_commit: &|graph| resources.must_commit(graph, sharing),
+            commit: &commit,
         };
-        let wait = || thread::park_timeout(CALL_WAIT);
-        task.run(job.lane, round, &wait, &after_step)?;
+        task.run(job.lane, round, &host)?;
         let mut pending_until = None;
         if let Some(step) = job.end_step {
             let stamp = (round.limit.previous(), job.lane);
             pending_until = end(task.graph(), step, stamp).map_err(|e| task.failure(*e))?;
-            task.run(job.lane, round, &wait, &after_step)?;
+            task.run(job.lane, round, &host)?;
         }
         let graph = task.graph();
         if job.is_long || resources.must_commit(graph, resources.databases) {

@@ -133,8 +133,14 @@ pub struct ReplayTask {
     pub failed_stamp: Option<Stamp>,
 }
 
-/// Runs between two records, where the stores may commit.
-type AfterStep<'a> = &'a dyn Fn(&ReplayTask) -> Result<()>;
+/// What a task needs from its thread while it runs.
+pub struct Host<'a> {
+    /// Blocks until an async call may have ended.
+    pub wait: &'a dyn Fn(),
+    /// Whether the uncommitted rows have used up their memory. It interrupts due work, which can delete any number of rows.
+    pub must_commit: &'a dyn Fn(&TaskGraph) -> bool,
+    pub commit: &'a dyn Fn(&ReplayTask) -> Result<()>,
+}
 
 impl ReplayTask {
     /// Creates a task. `collector` must be the graph's collector. The inputs of a lane must be in its planned order.
@@ -217,48 +223,65 @@ impl ReplayTask {
         Ok(due.min(limit))
     }
 
-    /// Does all work of a lane up to the limit of the round. `wait` blocks until an async call may have ended.
-    pub fn run(&mut self, lane: usize, round: &Round, wait: &dyn Fn(), after_step: AfterStep<'_>) -> Result<()> {
+    /// Does all work of a lane up to the limit of the round.
+    pub fn run(&mut self, lane: usize, round: &Round, host: &Host<'_>) -> Result<()> {
         let Some(index) = self.lanes.iter().position(|own| own.number == lane) else {
             return Ok(());
         };
-        self.drain(index, round, wait, after_step)?;
+        self.drain(index, round, host)?;
         if round.finished > 0 {
             self.collector.set_stamp((round.limit.previous(), lane));
-            self.emit(round.finished)?;
-            self.drain(index, round, wait, after_step)?;
+            self.emit(round.finished, host)?;
+            self.drain(index, round, host)?;
         }
         Ok(())
     }
 
-    fn drain(&mut self, lane: usize, round: &Round, wait: &dyn Fn(), after_step: AfterStep<'_>) -> Result<()> {
+    fn drain(&mut self, lane: usize, round: &Round, host: &Host<'_>) -> Result<()> {
         loop {
             if self.graph.is_emitting() || self.graph.clocks().pending_results().is_some_and(|(is_due, _)| is_due) {
-                self.emit(0)?;
+                self.emit(0, host)?;
             }
             let is_blocked = self.graph.is_emitting() || self.graph.calls().is_full();
-            if !is_blocked && self.step(lane, round)? {
-                after_step(self)?;
+            if !is_blocked && self.step(lane, round, host)? {
+                self.commit_if_due(host)?;
                 continue;
             }
             let has_polled = self.graph.has_async() && self.graph.poll(&mut || true).map_err(|e| self.failure(*e))?;
             match self.graph.calls().held_stamp() {
                 _ if has_polled || self.graph.wants_poll() => {}
-                Some(_) => wait(),
+                Some(_) => (host.wait)(),
                 None if is_blocked => {}
                 None => return Ok(()),
             }
         }
     }
 
-    fn emit(&self, finished: u32) -> Result<()> {
-        let emitted = self.graph.clocks().advance_time(&[], finished, &mut || true);
-        emitted.map(drop).map_err(|e| self.failure(*e))
+    /// Returns whether it has committed.
+    #[inline]
+    fn commit_if_due(&self, host: &Host<'_>) -> Result<bool> {
+        match (host.must_commit)(&self.graph) {
+            true => (host.commit)(self).map(|()| true),
+            false => Ok(false),
+        }
+    }
+
+    fn emit(&self, finished: u32, host: &Host<'_>) -> Result<()> {
+        let graph = &self.graph;
+        loop {
+            let emitted = graph
+                .clocks()
+                .advance_time(&[], finished, &mut || !(host.must_commit)(graph));
+            emitted.map_err(|e| self.failure(*e))?;
+            if !(self.commit_if_due(host)? && graph.is_emitting()) || graph.calls().is_full() {
+                return Ok(());
+            }
+        }
     }
 
     /// Runs the earliest due work, wall-clock punctuation or record. Returns false if there is none.
     #[inline]
-    fn step(&mut self, lane: usize, round: &Round) -> Result<bool> {
+    fn step(&mut self, lane: usize, round: &Round, host: &Host<'_>) -> Result<bool> {
         let (lane, graph) = (&self.lanes[lane], &self.graph);
         let outlook = lane.outlook(&mut self.inputs, graph)?;
         let head = outlook.may_proceed(0).then_some(outlook.head);
@@ -266,7 +289,9 @@ impl ReplayTask {
         let tick = self.next_tick(round).filter(|tick| *tick <= next);
         let due = lane.due_until(|| tick.unwrap_or(next));
         let record = (head.is_some() && tick.is_none()).then_some((next, lane.number));
-        let has_run = graph.run_due_or_enter(due, record, &mut || !graph.calls().is_full());
+        let has_run = graph.run_due_or_enter(due, record, &mut || {
+            !graph.calls().is_full() && !(host.must_commit)(graph)
+        });
         if has_run.map_err(|e| self.failure(*e))? {
             return Ok(true);
         }
