@@ -10,6 +10,7 @@ use millstream_state::internal::{KeyValueStore, UpdateContext};
 
 use super::{
     history::History,
+    layout::Plan,
     rows::{Result, Row, Rows},
 };
 use crate::{engine::time::HasTime, serde::framing::Reader, store::composite::prefix_of};
@@ -20,6 +21,8 @@ const NEVER: i64 = i64::MAX;
 pub(super) struct IdleKeys {
     store: Rc<KeyValueStore>,
     retention: i64,
+    /// Whether a key can have rows for distinct values. Those of removed features are left to `sweep.rs`.
+    has_values: bool,
     /// A lower bound for the times of the index rows. Scans start here, to skip the tombstones of earlier rows.
     next_due: Cell<i64>,
 }
@@ -29,10 +32,11 @@ fn index_key(due: i64, key: &[u8]) -> Vec<u8> {
 }
 
 impl IdleKeys {
-    pub(super) fn new(store: Rc<KeyValueStore>, retention: i64) -> Self {
+    pub(super) fn new(store: Rc<KeyValueStore>, plan: &Plan) -> Self {
         Self {
             store,
-            retention,
+            retention: plan.retention(),
+            has_values: plan.inputs.iter().any(|input| input.kind.is_distinct()),
             next_due: Cell::new(0),
         }
     }
@@ -95,7 +99,9 @@ impl IdleKeys {
             }
             evict(key)?;
             rows.select(key);
-            let newest = rows.get(Row::Head)?.map(History::newest_timestamp).transpose()?;
+            let head = rows.get(Row::Head)?;
+            let newest = head.map(History::newest_timestamp).transpose()?;
+            let has_only_head = !self.has_values && head.map(History::has_had_pages).transpose()? == Some(false);
             if let Some(newest) = newest.filter(|newest| self.expiry_time(*newest) > now) {
                 while !purge(key)? {
                     if !has_time() {
@@ -104,6 +110,10 @@ impl IdleKeys {
                     }
                 }
                 self.schedule(key, newest, context)?;
+            } else if has_only_head {
+                // Most keys have few records, and a scan costs several times as much as their other work.
+                rows.delete_later(Row::Head);
+                rows.delete_obsolete(context)?;
             } else if !self.delete(key, context, has_time)? {
                 self.lower_next_due(due);
                 break;

@@ -52,6 +52,14 @@ impl History {
         Ok(Reader(head).long()?)
     }
 
+    /// Returns whether either log of this head has ever filled a page.
+    pub(super) fn has_had_pages(head: &[u8]) -> Result<bool> {
+        let (mut head, mut log) = (Reader(head), Log::new(LogKind::Records, 0));
+        head.long()?;
+        let mut has_had_pages = || log.read(&mut head).map(|()| log.has_had_pages());
+        Ok(has_had_pages()? || has_had_pages()?)
+    }
+
     pub(super) fn read(&mut self, layout: &Layout, head: &[u8]) -> Result<()> {
         let mut head = Reader(head);
         self.newest = head.long()?;

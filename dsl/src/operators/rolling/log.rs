@@ -182,6 +182,10 @@ impl Log {
         self.tail.len() + 7 * MAX_VARINT_BYTES
     }
 
+    pub(super) fn has_had_pages(&self) -> bool {
+        self.pages.end > 0
+    }
+
     pub(super) fn heap_bytes(&self) -> usize {
         self.tail.capacity()
     }

@@ -131,7 +131,7 @@ impl<V: 'static> Rolling<V> {
                 grace: Grace::of(plan.grace),
                 sweep: Sweep::open(plan, store.clone()).map_err(|fault| fault.in_node(&plan.name))?,
                 definition: definition.clone(),
-                idle: IdleKeys::new(store.clone(), definition.plan.retention()),
+                idle: IdleKeys::new(store.clone(), plan),
                 store,
                 clock: Clock::default(),
                 incomplete_until: scope.context().marks.incomplete_until(&plan.name),
