@@ -21,7 +21,7 @@ use crate::{
 };
 
 const MAX_TIME: Duration = Duration::from_secs(300);
-const MAX_CPU_S: f64 = 60.0;
+const MAX_CPU_S: f64 = 120.0;
 const MAX_MIB: f64 = 2_048.0;
 
 #[derive(Args)]

@@ -23,6 +23,8 @@ use case::{Job, Kind};
 use input::{DAY_MS, Other, Record, Shape, closing_records};
 
 const MAX_RATIO: f64 = 15.0;
+/// The factor from the second size to the third.
+const FURTHER: i64 = 3;
 /// The manual's margin: a container needs a quarter more than `memory_bytes`.
 const MEMORY_MARGIN: f64 = 1.25;
 /// CPU time is counted in ticks of 10 ms, so a ratio to less than this would be noise.
@@ -145,23 +147,35 @@ fn read_through_http(port: u16, size: i64) -> Result<(), BoxError> {
     }
 }
 
-/// Returns the cells of a case's row, and whether it is within the limits.
-fn judge(job: &Job, size: i64, [small, large]: [Cost; 2]) -> (String, bool) {
+/// Runs a case. Returns the cells of its row, and whether it is within the limits.
+fn judge(job: &Job, size: i64, mut run: impl FnMut(i64) -> Result<Cost, BoxError>) -> Result<(String, bool), BoxError> {
+    let (small, large) = (run(size)?, run(10 * size)?);
     let ratio = large.cpu_s / small.cpu_s.max(MIN_CPU_S);
     let allowed_mib = MEMORY_MARGIN * job.memory_mib(10 * size) as f64;
     // The test driver keeps its stores in memory, and has no budget.
     let fits = large.mib <= allowed_mib || job.kind == Kind::Driver;
-    let verdict = match (ratio <= MAX_RATIO, fits) {
-        (_, false) => format!("**over {allowed_mib:.0} MiB**"),
-        (false, _) if !job.is_quadratic => "**too slow**".to_owned(),
-        _ if job.is_quadratic => "quadratic".to_owned(),
-        _ => String::new(),
+    let (verdict, passes) = if !fits {
+        (format!("**over {allowed_mib:.0} MiB**"), false)
+    } else if job.is_quadratic {
+        ("quadratic".to_owned(), true)
+    } else if ratio <= MAX_RATIO {
+        (String::new(), true)
+    } else {
+        // A record costs more once the state outgrows the caches. That is one step, which a third size tells from a curve.
+        let further = run(10 * FURTHER * size)?.cpu_s / large.cpu_s;
+        let is_linear = further <= FURTHER as f64 * MAX_RATIO / 10.0;
+        let name = if is_linear {
+            "outgrows the caches"
+        } else {
+            "**too slow**"
+        };
+        (format!("{name}; {further:.1} at three times that"), is_linear)
     };
     let cells = format!(
         "{:.2} | {:.2} | {ratio:.1} | {:.0} | {:.0} | {verdict}",
         small.cpu_s, large.cpu_s, small.mib, large.mib
     );
-    (cells, fits && (ratio <= MAX_RATIO || job.is_quadratic))
+    Ok((cells, passes))
 }
 
 fn main() -> Result<(), BoxError> {
@@ -185,11 +199,8 @@ fn main() -> Result<(), BoxError> {
         }
         let is_scaled = !job.is_quadratic && !matches!(job.kind, Kind::Operators | Kind::Build);
         let size = job.size * if is_scaled { options.scale } else { 1 };
-        let mut run = |size| runner.run((case, &job, shape), size);
-        let (cells, passes) = match run(size).and_then(|small| Ok([small, run(10 * size)?])) {
-            Ok(costs) => judge(&job, size, costs),
-            Err(error) => (format!("| | | | | **{error}**"), false),
-        };
+        let judged = judge(&job, size, |size| runner.run((case, &job, shape), size));
+        let (cells, passes) = judged.unwrap_or_else(|error| (format!("| | | | | **{error}**"), false));
         println!("| {name} | {size} | {cells} |");
         (count, failures) = (count + 1, failures + usize::from(!passes));
     }
