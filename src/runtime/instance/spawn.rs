@@ -32,6 +32,11 @@ use crate::{
     },
 };
 
+/// How often the supervisor checks for stalls and due logs. It is also the precision with which slow calls are timed.
+const SUPERVISION_INTERVAL: Duration = Duration::from_millis(100);
+/// How often it checks the stream threads while they start or stop.
+const CHANGE_INTERVAL: Duration = Duration::from_millis(5);
+
 /// Sends requests to the stream threads and wakes them.
 #[derive(Clone)]
 pub(crate) struct ThreadControls {
@@ -371,9 +376,10 @@ impl StreamThreads {
         let (mut times, mut waits) = (Default::default(), WaitLog::default());
         let mut summary = Summary::new(&b.metrics, self.clock.now());
         let mut count = self.threads.len();
+        b.stop.notify(std::thread::current());
         // Without stream threads, the global thread runs until a stop is requested.
         while !self.threads.iter().all(JoinHandle::is_finished) || (self.threads.is_empty() && !b.stop.requested()) {
-            b.clock.tick();
+            b.clock.publish();
             let now = self.clock.now();
             log_delays(&b, &mut waits, now.elapsed, &mut times);
             summary.step(&b.metrics, b.state.state() == State::Running, now);
@@ -387,7 +393,12 @@ impl StreamThreads {
             } else {
                 count = self.adjust_thread_count(count);
             }
-            std::thread::sleep(Duration::from_millis(5));
+            let is_changing = b.stop.requested() || b.stop.requested_thread_count() > Some(count);
+            std::thread::park_timeout(if is_changing {
+                CHANGE_INTERVAL
+            } else {
+                SUPERVISION_INTERVAL
+            });
         }
         for thread in self.threads.drain(..) {
             if thread.join().is_err() {

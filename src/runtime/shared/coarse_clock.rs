@@ -1,8 +1,8 @@
 //! A cheap clock for time checks between records.
 //!
-//! User functions can be arbitrarily slow, so a stream thread must check the time after each record. Reading the system
-//! clock that often is expensive. Instead, the supervisor thread periodically increments a counter (a *tick*), and a
-//! stream thread reads the system clock only if the counter has changed.
+//! User functions can be arbitrarily slow, so a stream thread must check the time after each record. Reading the exact
+//! clock that often is expensive. So it reads the system's coarse clock, which advances in *ticks* of a few milliseconds,
+//! and the exact one only after a tick.
 
 use std::{
     sync::{
@@ -23,27 +23,25 @@ pub(crate) trait CoarseClock: Send + Sync {
     /// Returns the exact monotonic time. Too expensive to call for each record.
     fn now(&self) -> Duration;
 
-    /// Returns the shared time of the last tick in milliseconds, or `None` if this clock does not tick.
-    fn coarse_ms(&self) -> Option<&Arc<AtomicU64>> {
+    /// Returns the milliseconds that time each call of a user's function. That must cost even less than a tick, so they
+    /// advance only in `publish`.
+    fn published_ms(&self) -> Option<&Arc<AtomicU64>> {
         None
     }
 
-    /// Signals that time has passed.
-    fn tick(&self) {}
+    fn publish(&self) {}
 }
 
-/// The real-time [`CoarseClock`], which the supervisor thread ticks.
+/// The real-time [`CoarseClock`]. The supervisor thread publishes it.
 pub(crate) struct TickingClock {
-    count: AtomicU64,
-    coarse_ms: Arc<AtomicU64>,
+    published_ms: Arc<AtomicU64>,
     clock: Clock,
 }
 
 impl TickingClock {
     pub(crate) fn new(clock: Clock) -> Self {
         Self {
-            count: AtomicU64::new(1),
-            coarse_ms: Arc::default(),
+            published_ms: Arc::default(),
             clock,
         }
     }
@@ -51,25 +49,20 @@ impl TickingClock {
 
 impl CoarseClock for TickingClock {
     fn now_if_ticked(&self, seen_ticks: &mut u64) -> Option<Duration> {
-        let count = self.count.load(Relaxed);
-        if count == *seen_ticks {
-            return None;
-        }
-        *seen_ticks = count;
-        Some(self.clock.now().elapsed)
+        let ticks = coarsetime::Instant::now_without_cache_update().as_ticks();
+        (std::mem::replace(seen_ticks, ticks) != ticks).then(|| self.now())
     }
 
     fn now(&self) -> Duration {
         self.clock.now().elapsed
     }
 
-    fn coarse_ms(&self) -> Option<&Arc<AtomicU64>> {
-        Some(&self.coarse_ms)
+    fn published_ms(&self) -> Option<&Arc<AtomicU64>> {
+        Some(&self.published_ms)
     }
 
-    fn tick(&self) {
-        self.coarse_ms.store(self.now().as_millis() as u64, Relaxed);
-        self.count.fetch_add(1, Relaxed);
+    fn publish(&self) {
+        self.published_ms.store(self.now().as_millis() as u64, Relaxed);
     }
 }
 
@@ -78,16 +71,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn now_if_ticked_returns_the_time_once_per_tick() {
-        let ticks = TickingClock::new(Clock::new());
-        let mut seen_ticks = 0;
-        assert!(
-            ticks.now_if_ticked(&mut seen_ticks).is_some(),
-            "the first look always tells"
-        );
-        assert_eq!(ticks.now_if_ticked(&mut seen_ticks), None);
-        ticks.tick();
-        assert!(ticks.now_if_ticked(&mut seen_ticks).is_some());
-        assert_eq!(ticks.now_if_ticked(&mut seen_ticks), None);
+    fn time_advances_without_another_thread_but_is_rarely_read() {
+        let (clock, mut seen_ticks) = (TickingClock::new(Clock::new()), 0);
+        let first = clock.now_if_ticked(&mut seen_ticks).unwrap();
+        std::thread::sleep(Duration::from_millis(40));
+        assert!(clock.now_if_ticked(&mut seen_ticks) >= Some(first + Duration::from_millis(40)));
+        assert!((0..1_000).filter_map(|_| clock.now_if_ticked(&mut seen_ticks)).count() < 100);
     }
 }

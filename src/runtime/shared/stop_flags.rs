@@ -1,6 +1,12 @@
 //! Requests from an instance to its stream threads, and the action after a thread's failure.
 
-use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU32, AtomicU64, AtomicUsize, Ordering::SeqCst};
+use std::{
+    sync::{
+        OnceLock,
+        atomic::{AtomicBool, AtomicI64, AtomicU32, AtomicU64, AtomicUsize, Ordering::SeqCst},
+    },
+    thread::Thread,
+};
 
 /// The action to take when a stream thread fails.
 #[doc(alias = "StreamThreadExceptionResponse")]
@@ -39,19 +45,30 @@ pub(crate) struct StopFlags {
     is_draining: AtomicBool,
     /// The time up to which ordered tasks continue during a drain.
     drain_until_ms: AtomicI64,
+    supervisor: OnceLock<Thread>,
 }
 
 impl StopFlags {
+    /// Has this thread unparked whenever a stop or another number of stream threads is requested.
+    pub(in crate::runtime) fn notify(&self, supervisor: Thread) {
+        self.supervisor.get_or_init(|| supervisor);
+    }
+
+    fn wake_supervisor(&self) {
+        self.supervisor.get().into_iter().for_each(Thread::unpark);
+    }
+
     /// Requests a graceful stop: commit, revoke all tasks and leave the group.
     pub(crate) fn request(&self) {
         self.requested.store(true, SeqCst);
+        self.wake_supervisor();
     }
 
     /// Requests a graceful stop without leaving the group.
     pub(crate) fn request_remaining_in_group(&self) {
         // Store `remains_in_group` first, so that a thread that sees `requested` does not leave the group.
         self.remains_in_group.store(true, SeqCst);
-        self.requested.store(true, SeqCst);
+        self.request();
     }
 
     pub(in crate::runtime) fn remains_in_group(&self) -> bool {
@@ -102,6 +119,7 @@ impl StopFlags {
 
     pub(crate) fn request_thread_count(&self, count: usize) {
         self.threads.store(count, SeqCst);
+        self.wake_supervisor();
     }
 
     /// Returns the requested number of stream threads, if it was changed.
@@ -131,7 +149,7 @@ impl StopFlags {
     pub(crate) fn request_kill(&self) {
         // Store `kill` first, so that a thread that sees `requested` does not start a graceful stop.
         self.kill.store(true, SeqCst);
-        self.requested.store(true, SeqCst);
+        self.request();
     }
 
     pub(crate) fn is_kill_requested(&self) -> bool {

@@ -314,7 +314,7 @@ fn graph_options<'a>(part: GraphPart<'a>, cx: &'a ThreadContext) -> GraphOptions
         merges_updates: cx.config.record_cache_limit() > 0,
         prevents_late_results: true,
         complete_until: Some(&cx.complete_until),
-        call_clock_ms: cx.clock.coarse_ms(),
+        call_clock_ms: cx.clock.published_ms(),
         replay_start_ms: None,
     }
 }
