@@ -60,6 +60,7 @@ mod refused_records;
 mod rented_clusters;
 mod replay;
 mod replicas;
+mod resting;
 mod rolling;
 mod rolling_options;
 mod shop;

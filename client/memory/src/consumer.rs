@@ -4,7 +4,7 @@ use std::sync::Arc;
 use millstream_cluster::{
     ErrorClass, Isolation, Result, StartOffset, TopicId, TopicPartition,
     internal::{
-        Consumer, Fetched, RecordBatch, Waker,
+        Consumer, Fetched, Fetching, RecordBatch, Waker,
         codes::{INCONSISTENT_TOPIC_ID, INVALID_REQUEST, LOG_TRUNCATED},
     },
 };
@@ -204,6 +204,11 @@ impl Consumer for MemoryConsumer {
 
     fn serve(&mut self) -> Result<()> {
         Ok(())
+    }
+
+    /// It reads only in `fetch`, so there is nothing to hold.
+    fn set_fetching(&mut self, mode: Fetching) -> bool {
+        mode != Fetching::Held || self.assigned.values().all(|position| position.reached_end.is_some())
     }
 
     fn end(&self, partition: &TopicPartition) -> Option<i64> {

@@ -352,7 +352,7 @@ impl HorizonMachine {
                 awaits_unsorted: true,
                 has_input_ended: false,
             },
-            has_short_delay: self.has_short_delay(),
+            short_delay: self.has_short_delay().then(|| self.max_delay()),
             by_topic,
         }))
     }

@@ -172,7 +172,7 @@ fn broker_timestamps_shorten_the_delay() {
         ..Script::default()
     });
     assert_eq!([19, 20].map(|ms| rig.run_until(ms)[0]), [false, true]);
-    assert!(rig.io.published.borrow().has_short_delay);
+    assert!(rig.io.published.borrow().short_delay.is_some());
 }
 
 #[test]

@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, sync::Arc};
 use super::{
     Assemble, Subtopology, TopicRef, Topology, group, java_hash,
     node::timing,
-    operator::{Span, State},
+    operator::{Requests, Span, State, Time},
 };
 
 /// The view of a [`Topology`] that the runtime and the tools use.
@@ -62,6 +62,15 @@ impl<'a> TopologyPlan<'a> {
             .values()
             .map(|has_position| 1 + usize::from(*has_position))
             .sum()
+    }
+
+    /// Returns whether anything outside the application notices when a record is processed, before its commit.
+    pub fn is_awaited(self) -> bool {
+        self.0.inner.nodes.iter().any(|node| {
+            node.has_side_effect()
+                || matches!(node.operator.time, Time::Call(_))
+                || node.operator.requests == Requests::Admits
+        })
     }
 
     /// Returns the operator and the store of each join with a global table.

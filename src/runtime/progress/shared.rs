@@ -263,7 +263,7 @@ impl SharedHorizon {
     }
 
     pub(super) fn publish(&self, horizons: Horizons) {
-        let wakes = horizons.has_short_delay;
+        let wakes = horizons.short_delay.is_some();
         *self.current.lock().unwrap_or_else(PoisonError::into_inner) = Arc::new(horizons);
         if wakes {
             self.wake_threads();

@@ -1,10 +1,11 @@
 //! The loop of a stream thread: handle group events, fetch, process a bounded batch, punctuate, and commit if due.
 //!
-//! The loop coordinates `Committer`, `TaskExecutor`, `Shutdown` and `TaskManager`. Each may use only the later ones in
+//! The loop coordinates `Committer`, `TaskExecutor`, `Rest`, `Shutdown` and `TaskManager`. Each may use only the later ones in
 //! this list. A *step* is one iteration of the loop, and a *round* is one pass over the tasks within a step.
 //!
 //! - `Committer` decides when to commit, and applies the outcome.
 //! - `TaskExecutor` fetches, processes and punctuates within a time limit.
+//! - `Rest` lets a thread that has caught up sleep until its next commit.
 //! - `Shutdown` leaves the group, also after a failure.
 //! - `TaskManager` owns the tasks and their consumer. It opens, migrates, restarts and closes them.
 
@@ -13,6 +14,7 @@ mod context;
 mod executor;
 mod key_routes;
 mod offsets;
+mod rest;
 mod shutdown;
 mod tasks;
 
@@ -23,6 +25,7 @@ pub(crate) use context::ThreadContext;
 use context::ThreadHandles;
 use executor::{Interleaving, LONGEST_ROUND, RoundOutcome, TaskExecutor};
 pub(crate) use key_routes::KeyRoutes;
+use rest::Rest;
 use shutdown::Shutdown;
 pub(crate) use tasks::task_build_error;
 use tasks::{Ending, RequiredCommit, TaskManager};
@@ -57,6 +60,7 @@ pub(crate) struct StreamThread {
     tasks: TaskManager,
     executor: TaskExecutor,
     committer: Committer,
+    rest: Rest,
     shutdown: Shutdown,
     output: Rc<Output>,
     cx: Rc<ThreadContext>,
@@ -87,6 +91,7 @@ impl StreamThread {
             tasks: TaskManager::new(handles.clone(), consumer, group, now),
             executor: TaskExecutor::new(handles.clone(), interleaving),
             committer: Committer::new(handles.clone(), now),
+            rest: Rest::new(cx.clone()),
             shutdown: Shutdown::new(handles),
             output,
             link,
@@ -169,7 +174,7 @@ impl StreamThread {
         if is_unconfirmed {
             return self.await_coordinator(now);
         }
-        if let Some(at) = self.executor.paused_until(&mut self.tasks, now)? {
+        if let Some(at) = self.next_round_at(now)? {
             return Ok(Next::WaitUntil(at));
         }
         self.tasks.advance_opening(now)?;
@@ -181,6 +186,17 @@ impl StreamThread {
         Ok(Next::Again)
     }
 
+    /// Returns until when the thread rests or pauses, or `None` if a round may run now.
+    fn next_round_at(&mut self, now: Now) -> Result<Option<Duration>> {
+        if self.rest.is_resting() {
+            self.committer.accept_commit_requests(&mut self.tasks);
+        }
+        match self.rest.step(&mut self.tasks, now.elapsed) {
+            None if !self.rest.is_gathering() => self.executor.paused_until(&mut self.tasks, now),
+            at => Ok(at),
+        }
+    }
+
     /// Runs one round, and starts a commit if one is due.
     fn process(&mut self, now: Now) -> Result<Next> {
         let is_preparing = self.tasks.prepare(now)?;
@@ -189,7 +205,9 @@ impl StreamThread {
         let commits_early = self
             .committer
             .idle_commit_is_due(&self.tasks, &self.executor, now, &mut work);
-        let schedule = (commits_early, self.committer.next_commit());
+        let is_gathering = self.rest.after_round(&mut self.tasks, work.made_progress, at);
+        let is_on_schedule = !is_gathering && at >= self.committer.next_commit();
+        let schedule = (commits_early, is_on_schedule);
         if let Some(deadline) = self
             .executor
             .send_due_markers(&mut self.tasks, now, schedule, &mut work)?
@@ -202,15 +220,20 @@ impl StreamThread {
         if work.records == 0 || self.executor.is_paused(now) {
             self.committer.accept_commit_requests(&mut self.tasks);
         }
-        if self.committer.is_due(&mut self.tasks, now, commits_early) {
+        if self
+            .committer
+            .is_due(&mut self.tasks, now, commits_early || is_on_schedule)
+        {
             self.begin_commit(CommitPurpose::Regular, now)?;
             return Ok(Next::Again);
         }
-        if work.made_progress || is_preparing {
+        if work.made_progress || is_preparing || is_gathering {
             return Ok(Next::Again);
         }
         self.committer.log_held_changes(&self.tasks, now)?;
-        Ok(Next::WaitUntil(self.wake_at(now, work.wake_at)))
+        let wake_at = self.wake_at(now, work.wake_at);
+        let rests_until = (self.rest).begin(&mut self.tasks, at, (self.committer.next_commit(), wake_at));
+        Ok(Next::WaitUntil(rests_until.unwrap_or(wake_at)))
     }
 
     fn work(&mut self, now: Now, length: Duration) -> Result<(RoundOutcome, Duration)> {
@@ -223,6 +246,9 @@ impl StreamThread {
     /// Runs one round if the commit in flight allows it. `next` says when the commit needs its next step.
     fn work_during_commit(&mut self, next: Next, now: Now) -> Next {
         let Next::WaitUntil(at) = next else { return next };
+        if self.rest.lasts_through_commit(now.elapsed) {
+            return next;
+        }
         match self.overlap_round(now) {
             Ok(RoundOutcome {
                 made_progress: true, ..
@@ -335,7 +361,10 @@ impl StreamThread {
     fn step_shutdown(&mut self, now: Now) -> Result<Next> {
         let remains_in_group = self.cx.stop.remains_in_group();
         self.committer.accept_commit_requests(&mut self.tasks);
-        if (remains_in_group || self.committer.is_due(&mut self.tasks, now, false)) && self.tasks.anything_to_commit() {
+        let is_scheduled = now.elapsed >= self.committer.next_commit();
+        if (remains_in_group || self.committer.is_due(&mut self.tasks, now, is_scheduled))
+            && self.tasks.anything_to_commit()
+        {
             self.begin_commit(CommitPurpose::Regular, now)?;
             return Ok(Next::Again);
         }

@@ -9,7 +9,7 @@ use super::Completeness;
 use crate::{
     cluster::{
         Admin, Cluster, ClusterError, ErrorClass, Result, StartOffset, TopicId, TopicPartition,
-        internal::{Consumer, ConsumerConfig, Fetched, ReadFailures, Waker},
+        internal::{Consumer, ConsumerConfig, Fetched, Fetching, ReadFailures, Waker},
     },
     error::{self, ErrorKind},
 };
@@ -106,6 +106,12 @@ impl Consumer for CheckedConsumer {
             outcome = outcome.and(consumer.serve());
         }
         outcome
+    }
+    fn set_fetching(&mut self, mode: Fetching) -> bool {
+        match &mut self.consumers[..] {
+            [only] => only.set_fetching(mode),
+            _ => mode != Fetching::Held,
+        }
     }
     fn report_failures_to(&mut self, failures: ReadFailures) {
         for consumer in &mut self.consumers {

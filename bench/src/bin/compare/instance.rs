@@ -43,7 +43,6 @@ fn config(job: &Job) -> millstream::Result<StreamsConfig> {
         .stream_threads(job.threads.into())
         .repartition_purge_interval(days(1))
         .property("compression.type", &job.compression)
-        .property("fetch.max.wait.ms", "50")
         .read_env("COMPARE_")
 }
 

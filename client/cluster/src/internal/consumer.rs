@@ -53,6 +53,18 @@ pub enum Fetched {
 }
 millstream_record::opaque_debug!(Fetched);
 
+/// When a consumer fetches the partitions that it has read to their end. It always fetches the others.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Fetching {
+    /// All the time, so that a record arrives as soon as it is written.
+    #[default]
+    Continuous,
+    /// Not at all. A consumer declines this while any partition has a backlog.
+    Held,
+    /// Once, without waiting for records. This follows `Held`.
+    Once,
+}
+
 /// Reads assigned partitions; never a member of a group. Owned by one thread.
 pub trait Consumer: Send {
     /// Assigns a partition. If the offset does not exist, `fetch` fails with `Corrupted`, and the caller applies its
@@ -71,6 +83,10 @@ pub trait Consumer: Send {
     fn fetch(&mut self, partition: &TopicPartition, max_records: usize) -> Result<Fetched>;
     /// Does background work, and returns errors that concern no particular partition. Call it once per loop.
     fn serve(&mut self) -> Result<()>;
+    /// Returns whether the mode has taken effect. For `Once`, call it until then: the brokers' responses wake the caller.
+    fn set_fetching(&mut self, mode: Fetching) -> bool {
+        mode != Fetching::Held
+    }
     /// Returns the last stable offset or high watermark from the latest response, without sending a request. Returns
     /// `None` if it is unknown.
     fn end(&self, partition: &TopicPartition) -> Option<i64>;

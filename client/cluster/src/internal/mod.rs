@@ -16,7 +16,7 @@ mod waker;
 
 pub use self::{
     classic::ClassicMember,
-    consumer::{Consumer, ConsumerConfig, Fetched, RecordBatch},
+    consumer::{Consumer, ConsumerConfig, Fetched, Fetching, RecordBatch},
     group::{
         CopartitionGroup, GroupClient, GroupIdentity, GroupRequest, GroupResponse, HeartbeatRequest, HeartbeatResponse,
         MemberDescription, RequestId, SubtopologyDescription, TaskLists, TopologyDescription,

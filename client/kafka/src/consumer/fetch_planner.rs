@@ -6,7 +6,10 @@
 use std::time::{Duration, Instant};
 
 use kafka_protocol::{messages::FetchRequest, protocol::StrBytes};
-use millstream_cluster::{ClusterError, TopicPartition, internal::codes::UNKNOWN_TOPIC_OR_PARTITION};
+use millstream_cluster::{
+    ClusterError, TopicPartition,
+    internal::{Fetching, codes::UNKNOWN_TOPIC_OR_PARTITION},
+};
 
 use super::{
     NativeConsumer, RequestTag,
@@ -142,7 +145,8 @@ impl NativeConsumer {
                 .iter()
                 .filter_map(|requested| self.partitions.get(&requested.partition))
         };
-        let any_end_unknown = partitions().any(AssignedPartition::is_log_end_unknown);
+        let may_wait =
+            !partitions().any(|assigned| assigned.is_log_end_unknown() || assigned.fetching == Fetching::Once);
         let all_at_end = requested.iter().all(|requested| requested.is_at_end);
         let avoids_followers = partitions().any(|assigned| assigned.avoids_followers(now));
         let offsets_left = partitions().map(AssignedPartition::offsets_left).max();
@@ -153,10 +157,10 @@ impl NativeConsumer {
         let Some(lane) = self.free_lane(node, all_at_end, now) else {
             return false;
         };
-        let wait = if any_end_unknown {
-            Duration::ZERO
-        } else {
+        let wait = if may_wait {
             self.max_wait(node, lane, now)
+        } else {
+            Duration::ZERO
         };
         let versions = requests::fetch_versions(&requested);
         let Some(channel) = self.brokers.channel(node, Purpose::Fetch(lane), now) else {

@@ -25,7 +25,7 @@ use std::{
 
 use millstream_cluster::{
     Admin, ClusterError, ErrorClass, Isolation, Result, StartOffset, TopicId, TopicPartition,
-    internal::{Consumer, ConsumerConfig, Fetched, REPORT_INTERVAL, ReadFailures, Waker},
+    internal::{Consumer, ConsumerConfig, Fetched, Fetching, REPORT_INTERVAL, ReadFailures, Waker},
 };
 use rustc_hash::FxHashMap;
 
@@ -60,6 +60,7 @@ pub(crate) struct NativeConsumer {
     last_assignment_id: u64,
     /// Whether some partition may need a request.
     needs_requests: bool,
+    fetching: Fetching,
     /// No requests are planned before this time.
     plan_at: Instant,
     waker: Arc<dyn Waker>,
@@ -98,6 +99,7 @@ impl NativeConsumer {
             decompressor: Decompressor::default(),
             last_assignment_id: 0,
             needs_requests: false,
+            fetching: Fetching::Continuous,
             plan_at: Instant::now(),
             lane_last_used: FxHashMap::default(),
             sessions: FxHashMap::default(),
@@ -242,6 +244,25 @@ impl Consumer for NativeConsumer {
             .filter(|assigned| assigned.waiting_since.is_some());
         waiting.for_each(|assigned| assigned.last_error = Some(error.message.clone()));
         Err(error)
+    }
+
+    fn set_fetching(&mut self, mode: Fetching) -> bool {
+        let is_caught_up = || self.partitions.values().all(AssignedPartition::is_at_end);
+        if mode == Fetching::Held && (self.settings.has_own_waiting || !is_caught_up()) {
+            return false;
+        }
+        if mode != self.fetching {
+            if mode == Fetching::Once {
+                // A response that has waited since the last request does not count as the fetch.
+                self.poll_brokers(None);
+            }
+            self.partitions
+                .values_mut()
+                .for_each(|assigned| assigned.set_fetching(mode));
+            (self.fetching, self.needs_requests) = (mode, mode != Fetching::Held);
+        }
+        self.poll_brokers(None);
+        (self.partitions.values()).all(|assigned| assigned.fetching != Fetching::Once)
     }
 
     fn report_failures_to(&mut self, failures: ReadFailures) {

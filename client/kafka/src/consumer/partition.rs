@@ -7,7 +7,7 @@ use std::{
 use kafka_protocol::messages::list_offsets_response::ListOffsetsPartitionResponse;
 use millstream_cluster::{
     ClusterError, Isolation, Result, StartOffset, TopicId, TopicPartition,
-    internal::{Fetched, ReadFailures, codes::UNKNOWN_TOPIC_OR_PARTITION, log_throttle},
+    internal::{Fetched, Fetching, ReadFailures, codes::UNKNOWN_TOPIC_OR_PARTITION, log_throttle},
 };
 
 use super::{
@@ -73,6 +73,8 @@ pub(super) struct AssignedPartition {
     /// The leader epoch of the last fetched batch, or -1.
     pub(super) last_epoch: i32,
     pub(super) is_in_flight: bool,
+    /// `Once` becomes `Held` with the next response.
+    pub(super) fetching: Fetching,
     /// Whether the last response had no error, and either had records or showed the end of the log.
     pub(super) is_settled: bool,
     /// The number of responses that had records for this partition. Partitions with fewer come first in a request.
@@ -118,6 +120,7 @@ impl AssignedPartition {
             stop_at: i64::MAX,
             last_epoch: -1,
             is_in_flight: false,
+            fetching: Fetching::Continuous,
             is_settled: false,
             served_count: 0,
             not_before: None,
@@ -148,9 +151,16 @@ impl AssignedPartition {
     pub(super) fn needs_fetch(&self, buffer_limit: usize) -> bool {
         !self.is_in_flight
             && self.offsets_left() > 0
+            && !(self.fetching == Fetching::Held && self.is_at_end())
             && !self.is_corrupt
             && self.failure.is_none()
             && self.chunks.iter().map(Chunk::bytes).sum::<usize>() <= buffer_limit
+    }
+
+    /// A fetch that is still waiting shows that there is no record, so it takes the place of `Once`.
+    pub(super) fn set_fetching(&mut self, mode: Fetching) {
+        let is_needless = mode == Fetching::Once && self.is_in_flight;
+        self.fetching = if is_needless { Fetching::Held } else { mode };
     }
 
     /// Returns the number of offsets that the caller needs beyond those that have been fetched.
@@ -329,7 +339,7 @@ impl AssignedPartition {
             self.replica = Some((node, now + READ_REPLICA_TTL));
             return false;
         }
-        self.clear_failures();
+        self.record_success();
         let summary = summarize(&response.records);
         let next = summary.next.unwrap_or(offset).max(offset);
         self.first_gap = self.first_gap.or_else(|| first_gap(&response.records, offset));
@@ -363,10 +373,13 @@ impl AssignedPartition {
     pub(super) fn handle_unchanged(&mut self) {
         // Before the end of the log, the response had no room for its records.
         (self.is_in_flight, self.is_settled) = (false, self.is_at_end());
-        self.clear_failures();
+        self.record_success();
     }
 
-    fn clear_failures(&mut self) {
+    fn record_success(&mut self) {
+        if self.fetching == Fetching::Once {
+            self.fetching = Fetching::Held;
+        }
         self.backoff.reset();
         self.waiting_since = None;
         self.last_error = None;

@@ -16,6 +16,8 @@ pub(crate) struct Settings {
     /// How long a broker waits for `min_bytes`.
     pub(super) wait_ms: i32,
     pub(super) min_bytes: i32,
+    /// Whether the user has set either, and so decides how long records accumulate.
+    pub(super) has_own_waiting: bool,
     /// The fetch size per partition. A partition is fetched again once it has at most this many bytes buffered.
     pub(super) partition_bytes: usize,
     /// The maximum size of a response.
@@ -32,6 +34,7 @@ impl Default for Settings {
         Self {
             wait_ms: 500,
             min_bytes: 1,
+            has_own_waiting: false,
             partition_bytes: 1 << 20,
             response_bytes: 4 << 20,
             max_buffered_bytes: 64 << 20,
@@ -81,6 +84,9 @@ impl Settings {
         Ok(Self {
             wait_ms: wait_ms.min(MAX_WAIT_MS) as i32,
             min_bytes: number("fetch.min.bytes", 1, default.min_bytes as usize)? as i32,
+            has_own_waiting: ["fetch.wait.max.ms", "fetch.min.bytes"]
+                .iter()
+                .any(|name| properties.get_scoped("consumer.", name).is_some()),
             partition_bytes: number("fetch.message.max.bytes", 1024, partition_bytes)?,
             response_bytes: number("fetch.max.bytes", 1024, default.response_bytes)?,
             max_buffered_bytes: number("queued.max.messages.kbytes", 1, default.max_buffered_bytes >> 10)? << 10,

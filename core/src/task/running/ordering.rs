@@ -73,7 +73,7 @@ impl Task {
         };
         advanced.newly_seen_ms = order.newly_seen(inputs);
         advanced.hidden_ms = order.hidden_ms(inputs, now.wall_ms);
-        if horizons.has_short_delay {
+        if horizons.short_delay.is_some() {
             advanced.announced_ms = TaskOrder::announced_ms(inputs);
             advanced.outdated_promise_ms = order.outdated_promise_ms(&self.ops.graph);
         }

@@ -8,7 +8,7 @@ use millstream::{
     Client,
     cluster::{Cluster, ErrorClass, Isolation, StartOffset, TopicPartition},
     dsl::engine::RawHeaders,
-    internal::cluster::{ConsumerConfig, Fetched, ProducerRecord, Sent},
+    internal::cluster::{ConsumerConfig, Fetched, Fetching, ProducerRecord, Sent},
 };
 use millstream_state::Headers;
 
@@ -142,6 +142,54 @@ fn partition_with_a_backlog_is_not_delayed_by_idle_ones() {
     assert_eq!(values(&mut *consumer, &large).0.len(), 40);
     // Waiting behind a single idle fetch would take all of `fetch.wait.max.ms`, which cannot be set any higher.
     assert!(start.elapsed() < Duration::from_secs(5), "{:?}", start.elapsed());
+}
+
+#[test]
+fn held_consumer_fetches_only_when_asked_and_then_does_not_wait() {
+    let mut kafka = Kafka::start();
+    let topic = kafka.topic("held", 1);
+    let (mut producer, partition) = (kafka.producer(None), TopicPartition::new(&*topic, 0));
+    let handle = producer.topic(&topic).unwrap();
+    let mut write = |value| {
+        send(&mut *producer, handle, 0, value);
+        done(|| producer.poll_flush().unwrap());
+    };
+    let mut consumer = kafka.consumer(Isolation::ReadCommitted);
+    consumer.assign(&partition, StartOffset::Earliest).unwrap();
+    assert!(!consumer.set_fetching(Fetching::Held), "the end is still unknown");
+    assert_eq!(values(&mut *consumer, &partition), (vec![], 0));
+    assert!(consumer.set_fetching(Fetching::Held));
+    // This ends the fetch that was already waiting.
+    write("first");
+    assert_eq!(values(&mut *consumer, &partition), (vec!["first".into()], 1));
+    write("second");
+    for _ in 0..20 {
+        std::thread::sleep(Duration::from_millis(10));
+        assert!(matches!(consumer.fetch(&partition, 10), Ok(Fetched::Nothing)));
+    }
+    // Ten fetches that waited for a record would take five seconds.
+    let start = Instant::now();
+    for round in 0..11 {
+        assert!(consumer.set_fetching(Fetching::Held));
+        while !consumer.set_fetching(Fetching::Once) {
+            assert!(start.elapsed() < Duration::from_secs(4), "round {round}");
+            std::thread::sleep(Duration::from_millis(1));
+        }
+        assert_eq!(consumer.end(&partition), Some(2));
+    }
+    assert_eq!(values(&mut *consumer, &partition), (vec!["second".into()], 2));
+    consumer.set_fetching(Fetching::Continuous);
+    write("third");
+    assert_eq!(values(&mut *consumer, &partition), (vec!["third".into()], 3));
+
+    let access = kafka.server.access();
+    kafka.cluster = access
+        .connect_with(Client::Native, &[("fetch.max.wait.ms", "500")])
+        .unwrap();
+    let mut consumer = kafka.consumer(Isolation::ReadCommitted);
+    consumer.assign(&partition, StartOffset::Latest).unwrap();
+    assert_eq!(values(&mut *consumer, &partition), (vec![], 3));
+    assert!(!consumer.set_fetching(Fetching::Held), "the user's settings decide");
 }
 
 #[test]

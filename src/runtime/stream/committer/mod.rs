@@ -177,8 +177,8 @@ impl Committer {
         }
     }
 
-    /// Returns whether to commit now. `commits_early` is true if `commit_when_idle` calls for a commit.
-    pub(super) fn is_due(&self, tasks: &mut TaskManager, now: Now, commits_early: bool) -> bool {
+    /// Returns whether to commit now. `is_scheduled` is true if the commit interval or `commit_when_idle` calls for a commit.
+    pub(super) fn is_due(&self, tasks: &mut TaskManager, now: Now, is_scheduled: bool) -> bool {
         let mut has_uncommitted_work = self.output.in_transaction();
         let mut bytes = 0;
         for task in tasks.running() {
@@ -192,7 +192,7 @@ impl Committer {
             add(&self.cx.metrics.forced_commits, 1);
             return true;
         }
-        has_uncommitted_work && (commits_early || tasks.is_commit_requested() || now.elapsed >= self.next_commit)
+        has_uncommitted_work && (is_scheduled || tasks.is_commit_requested())
     }
 
     /// Sends held changelog records while the thread is idle. Under at-least-once, a changelog record is held until the

@@ -76,7 +76,7 @@ impl TaskExecutor {
         &mut self,
         manager: &mut TaskManager,
         now: Now,
-        (commits_early, next_commit): (bool, Duration),
+        (commits_early, is_on_schedule): (bool, bool),
         work: &mut RoundOutcome,
     ) -> Result<Option<Duration>> {
         if !self.cx.updater.horizon.is_active() {
@@ -95,7 +95,7 @@ impl TaskExecutor {
         let (horizons, since_markers) = (shared.get(), now.elapsed.saturating_sub(self.markers_sent_at));
         // Readers see markers only when their transaction commits, so prefer to write them just before a commit.
         let is_visible_soon =
-            !config.exactly_once() || commits_early || manager.is_commit_requested() || now.elapsed >= next_commit;
+            !config.exactly_once() || commits_early || manager.is_commit_requested() || is_on_schedule;
         // A marker goes to every partition, which makes a transaction expensive. If the ordering slack covers two
         // marker intervals, readers do not wait for markers, so an early commit needs no extra ones.
         let readers_await_markers = self.cx.topology.event_time().ordering_slack() < Some(2 * MARKER_INTERVAL);
@@ -119,7 +119,7 @@ impl TaskExecutor {
                 continue;
             };
             let advanced = task.advance(&progress, consumer, now)?;
-            shared.observe(task, &advanced, horizons.has_short_delay, now);
+            shared.observe(task, &advanced, horizons.short_delay.is_some(), now);
             work.made_progress |= advanced.is_ready && !self.cx.stop.is_paused();
             work.has_awaited_markers |= advanced
                 .outdated_promise_ms

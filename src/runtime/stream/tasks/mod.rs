@@ -29,7 +29,7 @@ use crate::{
     clock::Now,
     cluster::{
         TaskId,
-        internal::{Consumer, GroupClient, TaskLists},
+        internal::{Consumer, Fetching, GroupClient, TaskLists},
     },
     dsl::{internal::repeats, topology::Subtopology},
     failpoint::fail_point,
@@ -149,6 +149,10 @@ impl TaskManager {
             offsets: &mut self.offsets,
             member: &self.link.shared,
         }
+    }
+
+    pub(super) fn set_fetching(&mut self, mode: Fetching) -> bool {
+        self.consumer.set_fetching(mode)
     }
 
     pub(super) fn is_commit_requested(&self) -> bool {

@@ -25,8 +25,8 @@ pub struct Horizons {
     pub check: IdleCheck,
     /// The same for the tasks without ordering.
     pub unordered_check: IdleCheck,
-    /// Whether `max_delay` is so short that threads wake each other instead of polling.
-    pub has_short_delay: bool,
+    /// The shortest `max_delay`, if it is so short that threads wake each other instead of polling.
+    pub short_delay: Option<Duration>,
 }
 
 /// How the end offsets of the current horizons were found.

@@ -1,0 +1,175 @@
+//! Lets a thread that has caught up sleep until its next commit. Under exactly-once, no output is visible before that.
+//!
+//! At ordinary rates, waking for each record costs far more than processing it. After a *rest*, the thread *gathers*: it
+//! fetches every partition once, processes those records, and commits. It processes nothing until all brokers have responded,
+//! so that a task still chooses among its inputs by timestamp.
+
+use std::{rc::Rc, time::Duration};
+
+use super::{context::ThreadContext, tasks::TaskManager};
+use crate::{cluster::internal::Fetching, runtime::shared::role::SharedRole, task::order::version::Step};
+
+/// A shorter rest saves nothing.
+const MIN_REST: Duration = Duration::from_millis(5);
+/// Gathering may take this long without an earlier start. The commit is then that much later.
+const USUAL_GATHERING: Duration = Duration::from_millis(5);
+/// A commit waits no longer for a slow broker or a burst of records.
+const MAX_GATHERING: Duration = Duration::from_millis(50);
+/// The time that a horizon needs beyond its delay, to look up the end offsets.
+const LOOKUP_TIME: Duration = Duration::from_millis(3);
+/// Whoever has requested a commit, such as a processor or `until_caught_up`, is likely to request another within this time.
+const AFTER_COMMIT_REQUEST: Duration = Duration::from_secs(5);
+
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum Phase {
+    /// Records are fetched as they arrive.
+    Continuous,
+    Resting {
+        until: Duration,
+    },
+    Fetching {
+        since: Duration,
+    },
+    Processing {
+        since: Duration,
+        has_begun: bool,
+    },
+    /// The gathered records are processed, and no others are fetched.
+    Gathered {
+        at: Duration,
+    },
+}
+
+pub(super) struct Rest {
+    cx: Rc<ThreadContext>,
+    is_possible: bool,
+    phase: Phase,
+    not_before: Duration,
+    last_gathering: Duration,
+    /// How long before a commit the rest ends.
+    lead: Duration,
+}
+
+impl Rest {
+    pub(super) fn new(cx: Rc<ThreadContext>) -> Self {
+        Self {
+            is_possible: cx.config.exactly_once() && !cx.config.commit_when_idle && !cx.topology.plan().is_awaited(),
+            cx,
+            phase: Phase::Continuous,
+            not_before: Duration::ZERO,
+            last_gathering: Duration::ZERO,
+            lead: Duration::ZERO,
+        }
+    }
+
+    /// Returns whether the thread only processes its input and commits on schedule.
+    fn is_steady(&self, tasks: &TaskManager) -> bool {
+        let stop = &self.cx.stop;
+        let runs = |role: &SharedRole| role.is_live() && matches!(role.instruction().step, Step::Run);
+        tasks.are_all_running()
+            && !tasks.has_preparations()
+            && !tasks.is_commit_requested()
+            && !stop.is_paused()
+            && stop.drains_until().is_none()
+            && self.cx.role.as_deref().is_none_or(runs)
+    }
+
+    /// Called after a round that found no work. Returns when the rest ends, if one begins. That is `wake_at` at the latest.
+    pub(super) fn begin(
+        &mut self,
+        tasks: &mut TaskManager,
+        now: Duration,
+        (next_commit, wake_at): (Duration, Duration),
+    ) -> Option<Duration> {
+        if !self.is_possible {
+            return None;
+        }
+        let last = next_commit.saturating_sub(self.lead);
+        // Records wait for the horizon that follows their fetch. With a short delay, that can still be before the commit.
+        let short_delay = self.cx.updater.horizon.get().short_delay;
+        let first = short_delay.map(|delay| last.saturating_sub(delay + LOOKUP_TIME));
+        let mut ends = first.into_iter().chain([last]).map(|at| at.min(wake_at));
+        let until = (ends.find(|at| *at >= now + MIN_REST))
+            .filter(|_| now >= self.not_before && self.is_steady(tasks) && tasks.set_fetching(Fetching::Held));
+        match until {
+            Some(until) => self.phase = Phase::Resting { until },
+            None => self.end(tasks),
+        }
+        until
+    }
+
+    fn end(&mut self, tasks: &mut TaskManager) {
+        if std::mem::replace(&mut self.phase, Phase::Continuous) != Phase::Continuous {
+            tasks.set_fetching(Fetching::Continuous);
+        }
+    }
+
+    /// Returns when to call again, or `None` if a round may run now.
+    pub(super) fn step(&mut self, tasks: &mut TaskManager, now: Duration) -> Option<Duration> {
+        if let Phase::Resting { until } = self.phase {
+            if now < until && self.is_steady(tasks) {
+                return Some(until);
+            }
+            self.phase = Phase::Fetching { since: now };
+        }
+        if let Phase::Fetching { since } = self.phase {
+            if !tasks.set_fetching(Fetching::Once) && now < since + MAX_GATHERING {
+                return Some(since + MAX_GATHERING);
+            }
+            let has_begun = false;
+            self.phase = Phase::Processing { since, has_begun };
+        }
+        None
+    }
+
+    pub(super) fn is_resting(&self) -> bool {
+        matches!(self.phase, Phase::Resting { .. })
+    }
+
+    pub(super) fn is_gathering(&self) -> bool {
+        matches!(self.phase, Phase::Processing { .. })
+    }
+
+    /// Called after each round. Returns whether the commit must wait for another.
+    pub(super) fn after_round(&mut self, tasks: &mut TaskManager, made_progress: bool, now: Duration) -> bool {
+        if tasks.is_commit_requested() {
+            self.not_before = now + AFTER_COMMIT_REQUEST;
+        }
+        match self.phase {
+            Phase::Processing { since, .. } if now >= since + MAX_GATHERING => {
+                self.adjust_lead(MAX_GATHERING);
+                self.end(tasks);
+            }
+            // A horizon is applied at the end of a round, so even an empty first round can release records.
+            Phase::Processing { since, has_begun } if made_progress || !has_begun => {
+                self.phase = Phase::Processing { since, has_begun: true };
+                return true;
+            }
+            Phase::Processing { since, .. } => {
+                self.adjust_lead(now.saturating_sub(since));
+                self.phase = Phase::Gathered { at: now };
+            }
+            Phase::Gathered { at } if made_progress && now >= at + MAX_GATHERING => self.end(tasks),
+            _ => {}
+        }
+        false
+    }
+
+    /// Called during a commit. Returns whether there is nothing to process meanwhile.
+    pub(super) fn lasts_through_commit(&mut self, now: Duration) -> bool {
+        let Phase::Gathered { at } = &mut self.phase else {
+            return false;
+        };
+        *at = now;
+        true
+    }
+
+    /// A busy thread or a distant broker needs an earlier start. One slow gathering, as in a broker's pause, changes nothing.
+    fn adjust_lead(&mut self, gathering: Duration) {
+        let usual = gathering.min(std::mem::replace(&mut self.last_gathering, gathering));
+        let needed = 2 * usual.saturating_sub(USUAL_GATHERING);
+        // Some rest must remain, or no gathering would ever shorten the lead again.
+        let longest = self.cx.config.effective_commit_interval() * 3 / 4;
+        self.lead = needed.max(self.lead * 3 / 4).min(longest);
+    }
+}
