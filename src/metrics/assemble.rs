@@ -122,6 +122,7 @@ fn thread_report((number, published): &(usize, ThreadSnapshot)) -> ThreadReport 
         commits: published.commits,
         last_commit_ms: published.committed_at_ms,
         commit_latency: published.commit_latency.histogram(),
+        seconds: published.time.seconds(),
     }
 }
 

@@ -3,6 +3,7 @@
 //! Threads publish metrics after each commit and every 100 ms, never per record. [`MetricsHandle::report`] combines
 //! them, and [`MetricsReport::openmetrics`] formats them for Prometheus.
 
+pub(crate) mod activity;
 #[cfg(any(feature = "metrics", feature = "opentelemetry"))]
 mod adapters;
 mod assemble;

@@ -6,6 +6,7 @@ use std::{
 };
 
 use super::{
+    activity::ThreadTime,
     memory::MemoryReport,
     stores::RestoreProgress,
     thread::{ThreadCell, ThreadSnapshot},
@@ -33,6 +34,10 @@ impl Registry {
     /// Returns the cell of a stream thread. A replacement thread continues the counters of its predecessor.
     pub(crate) fn cell(&self, thread: usize) -> ThreadCell {
         lock(&self.threads).entry(thread).or_default().clone()
+    }
+
+    pub(crate) fn thread_time(&self, thread: usize) -> ThreadTime {
+        lock(&self.cell(thread)).time.clone()
     }
 
     pub(super) fn threads(&self) -> Vec<(usize, ThreadSnapshot)> {

@@ -47,6 +47,15 @@ pub struct ThreadReport {
     /// Commit latency, from the cache flush to the brokers' response.
     #[doc(alias = "commit-latency-avg")]
     pub commit_latency: Histogram,
+    /// The thread's running time by activity, up to the time of the report. It works during `processing` and
+    /// `committing`, and otherwise waits for `input`, `order`, the `producer`, the `disk`, async `calls` or something `other`.
+    #[doc(
+        alias = "process-ratio",
+        alias = "commit-ratio",
+        alias = "poll-ratio",
+        alias = "blocked-time-ns-total"
+    )]
+    pub seconds: Vec<(&'static str, f64)>,
 }
 
 /// The metrics of a task.

@@ -10,6 +10,7 @@ use tracing::Span;
 
 use super::{
     MemoryReport,
+    activity::ThreadTime,
     histogram::Samples,
     registry::{Registry, lock},
 };
@@ -42,6 +43,7 @@ pub(crate) struct ThreadSnapshot {
     pub(super) commits: u64,
     pub(super) committed_at_ms: Option<i64>,
     pub(super) commit_latency: Samples,
+    pub(super) time: ThreadTime,
     pub(super) tasks: BTreeMap<TaskId, TaskSnapshot>,
 }
 
@@ -156,6 +158,7 @@ pub(crate) struct MetricsRecorder {
     commit_began: Duration,
     processed: u64,
     dropped: DroppedRecords,
+    pub(crate) time: ThreadTime,
     pub(crate) commit_span: Span,
     /// The tracing span that lasts from the first assignment or revocation until all tasks are running.
     rebalance: Option<Span>,
@@ -179,6 +182,7 @@ impl MetricsRecorder {
             commit_began: Duration::ZERO,
             processed,
             dropped,
+            time: registry.thread_time(thread),
             commit_span: Span::none(),
             rebalance: None,
         }
@@ -282,6 +286,7 @@ impl MetricsRecorder {
 /// Clears the tasks of a thread that has stopped.
 impl Drop for MetricsRecorder {
     fn drop(&mut self) {
+        self.time.stop();
         let mut snapshot = lock(&self.cell);
         (snapshot.processed, snapshot.dropped) = (self.processed, self.dropped);
         snapshot.next_update = None;

@@ -76,6 +76,7 @@ mod stream_threads;
 mod stream_time;
 #[path = "../support/mod.rs"]
 mod support;
+mod thread_time;
 mod time_warnings;
 mod timers;
 mod timing;

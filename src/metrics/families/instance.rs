@@ -149,4 +149,13 @@ pub(super) fn threads(families: &mut Vec<MetricFamily>, report: &MetricsReport) 
         .map(|thread| (vec![("thread", thread.thread.to_string().into())], thread))
         .collect();
     families.extend(metrics.iter().map(|metric| metric.to_family(&threads)));
+
+    let mut by_activity: Vec<(Labels, f64)> = Vec::new();
+    for (labels, thread) in &threads {
+        let with = |activity: &str| [&labels[..], &[("activity", activity.into())]].concat();
+        by_activity.extend((thread.seconds.iter()).map(|(activity, seconds)| (with(activity), *seconds)));
+    }
+    let help = "The thread's running time, by what it did or waited for.";
+    let time = counter("thread_time", "seconds", help, |s| Some(MetricValue::Real(*s)));
+    families.push(time.to_family(&by_activity));
 }

@@ -153,6 +153,7 @@ fn report() -> MetricsReport {
         commits: 1,
         last_commit_ms: Some(1_500),
         commit_latency: samples.histogram(),
+        seconds: vec![("processing", 0.25), ("input", 2.0)],
     };
     MetricsReport {
         threads: vec![thread],
@@ -170,6 +171,7 @@ fn output_is_valid_and_matches_the_report() {
     assert_eq!(value("millstream_task_lag_seconds"), Some(1.5));
     assert_eq!(value("millstream_thread_last_commit_timestamp_seconds"), Some(1.5));
     assert_eq!(value("millstream_thread_processed_records_total"), Some(5.0));
+    assert_eq!(value("millstream_thread_time_seconds_total"), Some(0.25));
     let store = parsed
         .samples
         .iter()

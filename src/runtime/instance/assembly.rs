@@ -23,6 +23,7 @@ use crate::{
     dsl::topology::Topology,
     error::{Error, ErrorKind, Result},
     membership::{MemberConfig, Timing},
+    metrics::activity::Activity,
     runtime::{
         Next,
         control::{ClassicControl, Control, GroupLeader, StreamsControl},
@@ -331,10 +332,14 @@ impl StreamThreadFactory {
     fn producer_buffer_waiter(&self) -> Box<dyn FnMut() -> bool> {
         let (waker, stop) = (self.waker.clone(), self.blueprint.stop.clone());
         let (state, clock, index) = (self.blueprint.state.clone(), self.blueprint.clock.clone(), self.index);
+        let time = self.blueprint.metrics.registry.thread_time(index);
         Box::new(move || {
-            state.mark_responsive(index, clock.now());
+            let now = clock.now();
+            state.mark_responsive(index, now);
             state.set_wait_reason(index, "brokers to acknowledge records");
+            let interrupted = time.begin(Activity::Producer, now);
             waker.wait(Duration::from_millis(1));
+            time.begin(interrupted, clock.now());
             !stop.is_kill_requested()
         })
     }

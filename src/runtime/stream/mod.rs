@@ -8,6 +8,7 @@
 //! - `Shutdown` leaves the group, also after a failure.
 //! - `TaskManager` owns the tasks and their consumer. It opens, migrates, restarts and closes them.
 
+mod activity;
 mod committer;
 mod context;
 mod executor;
@@ -43,7 +44,7 @@ use crate::{
     },
     error::{Error, ErrorKind, Result},
     failpoint::fail_point,
-    metrics::{counters, thread::MetricsRecorder},
+    metrics::{activity::Activity, counters, thread::MetricsRecorder},
     mutants::{Mutant, is_injected},
     state::StateError,
     task::{Blocked, Output, Task, waits::ThreadSample},
@@ -83,6 +84,11 @@ impl StreamThread {
             link: Rc::new(link),
         };
         let ThreadHandles { output, cx, link } = handles.clone();
+        let (recorder, clock) = (
+            MetricsRecorder::new(&cx.metrics.registry, cx.index, &cx.config),
+            cx.clock.clone(),
+        );
+        recorder.time.start(now.elapsed, move || clock.now());
         Self {
             tasks: TaskManager::new(handles.clone(), consumer, group, now),
             executor: TaskExecutor::new(handles.clone(), interleaving),
@@ -92,7 +98,7 @@ impl StreamThread {
             link,
             events: VecDeque::new(),
             reported_sent_count: 0,
-            recorder: MetricsRecorder::new(&cx.metrics.registry, cx.index, &cx.config),
+            recorder,
             cx,
         }
     }
@@ -103,11 +109,14 @@ impl StreamThread {
             return Next::Stopped;
         }
         if self.shutdown.is_failing() {
+            self.recorder.time.begin(Activity::Other, now.elapsed);
             return self.shutdown.step_failing(&mut self.events, now);
         }
+        self.recorder.time.begin(self.activity(), now.elapsed);
         let result = self.try_step(now);
-        self.committer
-            .count_step(self.cx.clock.now().saturating_sub(now.elapsed));
+        let end = self.cx.clock.now();
+        self.committer.count_step(end.saturating_sub(now.elapsed));
+        (self.recorder.time).begin(self.activity_after(result.as_ref().ok(), end), end);
         match result {
             Ok(next) => next,
             Err(error) => {
@@ -249,6 +258,7 @@ impl StreamThread {
             });
         }
         self.committer.begin_overlap(&mut self.tasks)?;
+        self.recorder.time.begin(Activity::Processing, self.cx.clock.now());
         Ok(self.work(now, OVERLAP_ROUND)?.0)
     }
 
@@ -262,6 +272,7 @@ impl StreamThread {
     }
 
     fn begin_commit(&mut self, purpose: CommitPurpose, now: Now) -> Result<()> {
+        self.recorder.time.begin(Activity::Committing, self.cx.clock.now());
         let (committer, parts) = self.commit_parts();
         committer.begin(purpose, parts, now)
     }

@@ -55,6 +55,13 @@ impl Task {
         }
     }
 
+    /// Returns whether fetched records wait because an earlier one may still arrive, or because their readers are behind.
+    pub fn waits_for_order(&self, now: Duration) -> bool {
+        let is_held = self.inputs.order().is_some_and(|order| order.holds_back())
+            || self.inputs.iter().any(|input| input.is_awaited(now));
+        is_held && self.inputs.iter().any(|input| input.unprocessed_count() > 0)
+    }
+
     #[inline]
     pub fn is_asleep(&self) -> bool {
         self.sleeps && !self.ops.dirty

@@ -187,6 +187,10 @@ impl TaskOrder {
         bound.unwrap_or_default().max(delay).saturating_mul(2)
     }
 
+    pub(crate) fn holds_back(&self) -> bool {
+        (self.lanes.iter()).any(|lane| lane.blocked.is_some() || lane.send_limit.is_some())
+    }
+
     pub(crate) fn describe_blocked(&self, inputs: &[Input], ops: &Operators, now: Duration) -> Option<BlockedTask> {
         let blocked = self.lanes.iter().filter_map(|lane| Some((lane, lane.blocked?)));
         let (lane, (bound, since)) = blocked.min_by_key(|(_, (_, since))| *since)?;
