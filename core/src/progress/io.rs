@@ -13,6 +13,8 @@ pub trait HorizonIo {
     fn is_finishing(&self) -> bool;
     /// Returns the highest time that any instance is known to have seen.
     fn max_seen_ms(&self) -> i64;
+    /// Returns a moment by which this time had been seen, if one is known. A resting thread sees times between the steps.
+    fn seen_at(&self, time: i64) -> Option<Duration>;
     /// Returns whether a later time has been seen. If not, such a time will cause a step.
     fn poll_time_after(&self, known_ms: i64) -> bool;
     /// Lets the future times count that are due, or all if they are no longer deferred.

@@ -176,7 +176,7 @@ impl HorizonMachine {
 
     /// Returns when to step again, or `None` for at once.
     pub fn step(&mut self, io: &mut dyn HorizonIo, now: Now) -> Option<Duration> {
-        self.schedule(now);
+        self.schedule(io, now);
         let is_regular = self.is_regular(now.elapsed);
         if is_regular {
             self.step_at = now.elapsed + INTERVAL;
@@ -194,11 +194,12 @@ impl HorizonMachine {
             self.choose_next_time(io, now);
         }
         if !self.has_short_delay() {
-            self.schedule(now);
-            if is_regular {
+            self.schedule(io, now);
+            if is_regular || self.next_lookup() <= now.elapsed {
                 self.advance(io, is_regular, now);
             }
-            return Some(self.step_at);
+            let lookup_at = Some(self.next_lookup()).filter(|at| *at > now.elapsed);
+            return Some(lookup_at.map_or(self.step_at, |at| at.min(self.step_at)));
         }
         self.advance(io, is_regular, now);
         let due_times = self
@@ -227,10 +228,16 @@ impl HorizonMachine {
         self.unscheduled_time = Some(self.target(io.max_seen_ms(), now)).filter(|target| *target > last);
     }
 
-    fn schedule(&mut self, now: Now) {
-        let at = now.elapsed.saturating_add(self.max_delay());
-        self.upcoming_times
-            .extend(self.unscheduled_time.take().map(|time| (time, at)));
+    fn schedule(&mut self, io: &dyn HorizonIo, now: Now) {
+        if let Some(time) = self.unscheduled_time.take() {
+            let seen_at = io.seen_at(time).map_or(now.elapsed, |at| at.min(now.elapsed));
+            (self.upcoming_times).push_back((time, seen_at.saturating_add(self.max_delay())));
+        }
+    }
+
+    fn next_lookup(&self) -> Duration {
+        let due = self.upcoming_times.front().map_or(Duration::MAX, |(_, at)| *at);
+        due.min(self.refresh_at).max(self.retry_at)
     }
 
     /// Publishes new horizons if a time has taken effect, or a refresh is due.

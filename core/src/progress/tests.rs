@@ -17,6 +17,7 @@ const NOW_MS: i64 = 1_700_000_000_000;
 #[derive(Default)]
 struct Script {
     seen_ms: i64,
+    seen_at: Option<Duration>,
     counted_ms: Cell<i64>,
     uses_broker_time: bool,
     has_new_leader: bool,
@@ -33,6 +34,9 @@ impl HorizonIo for Script {
     }
     fn max_seen_ms(&self) -> i64 {
         self.counted_ms.get()
+    }
+    fn seen_at(&self, _: i64) -> Option<Duration> {
+        self.seen_at
     }
     fn poll_time_after(&self, known_ms: i64) -> bool {
         self.max_seen_ms() > known_ms
@@ -226,4 +230,12 @@ fn a_new_instance_waits_only_for_the_rest_of_a_bound() {
     };
     new.machine.adopt(&old.machine.ages(old.elapsed).unwrap(), now);
     assert_eq!([1_999, 2_000].map(|ms| new.run_until(ms)[1]), [false, true]);
+}
+
+#[test]
+fn delay_begins_when_a_thread_has_seen_the_time_and_ends_between_two_regular_steps() {
+    let mut rig = Rig::seeing(-1);
+    rig.run_until(99);
+    (rig.io.seen_ms, rig.io.seen_at) = (NOW_MS, Some(Duration::from_millis(30)));
+    assert_eq!([1_029, 1_030].map(|ms| rig.run_until(ms)[0]), [false, true]);
 }

@@ -89,6 +89,9 @@ impl HorizonIo for Io<'_> {
     fn max_seen_ms(&self) -> i64 {
         self.shared.max_seen_ms()
     }
+    fn seen_at(&self, time: i64) -> Option<Duration> {
+        self.shared.seen_at(time)
+    }
     fn poll_time_after(&self, known_ms: i64) -> bool {
         self.shared.poll_time_after(known_ms)
     }

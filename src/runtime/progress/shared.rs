@@ -6,6 +6,7 @@ use std::{
         Arc, Mutex, MutexGuard, OnceLock, PoisonError,
         atomic::{AtomicBool, AtomicI64, Ordering::SeqCst},
     },
+    time::Duration,
 };
 
 use super::reports::Finished;
@@ -57,8 +58,10 @@ pub(crate) struct SharedHorizon {
     progress: Mutex<Option<Arc<Progress>>>,
     has_new_promises: AtomicBool,
     tracker: Arc<dyn Waker>,
-    /// Whether the next new time wakes the tracker.
-    is_awaited: AtomicBool,
+    /// A time after this one wakes the tracker.
+    awaited_after_ms: AtomicI64,
+    /// The highest time after the last round that has raised it, and when that round ended.
+    last_seen: Mutex<(i64, Duration)>,
     /// Whether a task needs newer end offsets to find out if a partition is idle.
     needs_lookup: AtomicBool,
     /// The last `finish` of this application, and of each that `written_by` names.
@@ -80,7 +83,8 @@ impl SharedHorizon {
             progress: Mutex::default(),
             has_new_promises: AtomicBool::new(false),
             tracker,
-            is_awaited: AtomicBool::new(false),
+            awaited_after_ms: AtomicI64::new(i64::MAX),
+            last_seen: Mutex::new((-1, Duration::ZERO)),
             needs_lookup: AtomicBool::new(false),
             finished: Mutex::default(),
             threads: Mutex::default(),
@@ -147,7 +151,7 @@ impl SharedHorizon {
             .into_map()
     }
 
-    /// Takes up the times that a task has seen, and its requests for end offsets.
+    /// Takes up the times that a task has seen, and its requests for end offsets. [`end_round`](Self::end_round) must follow.
     pub(in crate::runtime) fn observe(&self, task: &Task, advanced: &Advanced, has_short_delay: bool, now: Now) {
         let needs_lookup = advanced.needs_lookup || advanced.completion.is_some_and(|own| own.needs_lookup);
         if needs_lookup && !self.needs_lookup.swap(true, SeqCst) && advanced.needs_lookup && has_short_delay {
@@ -161,8 +165,24 @@ impl SharedHorizon {
             .into_iter()
             .flatten()
         {
-            self.observe_time(seen, now.wall_ms);
+            self.add_time(seen, now.wall_ms);
         }
+    }
+
+    /// Passes on the times of all tasks at once, so that they need only one horizon.
+    pub(in crate::runtime) fn end_round(&self, now: impl FnOnce() -> Duration) {
+        let mut last_seen = self.last_seen.lock().unwrap_or_else(PoisonError::into_inner);
+        let time = self.max_seen_ms();
+        if time > last_seen.0 {
+            *last_seen = (time, now());
+        }
+        drop(last_seen);
+        self.announce_time();
+    }
+
+    pub(super) fn seen_at(&self, time: i64) -> Option<Duration> {
+        let (seen_ms, at) = *self.last_seen.lock().unwrap_or_else(PoisonError::into_inner);
+        (seen_ms >= time).then_some(at)
     }
 
     pub(super) fn observe_unordered_time(&self, topic: &Arc<str>, time: i64) {
@@ -213,8 +233,14 @@ impl SharedHorizon {
     }
 
     pub(crate) fn observe_time(&self, time: i64, wall_ms: i64) {
+        self.add_time(time, wall_ms);
+        self.announce_time();
+    }
+
+    fn add_time(&self, time: i64, wall_ms: i64) {
         if time <= wall_ms || !self.defers_future_times.load(SeqCst) {
-            return self.advance_to(time);
+            self.max_seen_ms.fetch_max(time, SeqCst);
+            return;
         }
         let mut times = self.future_times.lock().unwrap_or_else(PoisonError::into_inner);
         times.insert(time);
@@ -234,12 +260,15 @@ impl SharedHorizon {
             .extract_if(..=if defers { wall_ms } else { i64::MAX }, |_| true)
             .last()
         {
-            self.advance_to(time);
+            self.max_seen_ms.fetch_max(time, SeqCst);
+            self.announce_time();
         }
     }
 
-    fn advance_to(&self, time: i64) {
-        if self.max_seen_ms.fetch_max(time, SeqCst) < time && self.is_awaited.swap(false, SeqCst) {
+    fn announce_time(&self) {
+        let time = self.max_seen_ms();
+        let take = |after_ms| (time > after_ms).then_some(i64::MAX);
+        if self.awaited_after_ms.try_update(SeqCst, SeqCst, take).is_ok() {
             self.tracker.wake();
         }
     }
@@ -250,7 +279,7 @@ impl SharedHorizon {
 
     /// Returns whether a time after `known_ms` has been seen. If not, such a time will wake the tracker.
     pub(super) fn poll_time_after(&self, known_ms: i64) -> bool {
-        self.is_awaited.store(true, SeqCst);
+        self.awaited_after_ms.store(known_ms.max(self.max_seen_ms()), SeqCst);
         self.max_seen_ms() > known_ms
     }
 

@@ -15,8 +15,8 @@ const MIN_REST: Duration = Duration::from_millis(5);
 const USUAL_GATHERING: Duration = Duration::from_millis(5);
 /// A commit waits no longer for a slow broker or a burst of records.
 const MAX_GATHERING: Duration = Duration::from_millis(50);
-/// The time that a horizon needs beyond its delay, to look up the end offsets.
-const LOOKUP_TIME: Duration = Duration::from_millis(3);
+/// How much longer than planned a rest may wait for a horizon.
+const MAX_HORIZON_WAIT: Duration = Duration::from_millis(20);
 /// Whoever has requested a commit, such as a processor or `until_caught_up`, is likely to request another within this time.
 const AFTER_COMMIT_REQUEST: Duration = Duration::from_secs(5);
 
@@ -24,8 +24,10 @@ const AFTER_COMMIT_REQUEST: Duration = Duration::from_secs(5);
 enum Phase {
     /// Records are fetched as they arrive.
     Continuous,
+    /// It also lasts until the horizon has reached `awaited_ms`.
     Resting {
         until: Duration,
+        awaited_ms: i64,
     },
     Fetching {
         since: Duration,
@@ -85,14 +87,22 @@ impl Rest {
             return None;
         }
         let last = next_commit.saturating_sub(self.lead);
-        // Records wait for the horizon that follows their fetch. With a short delay, that can still be before the commit.
-        let short_delay = self.cx.updater.horizon.get().short_delay;
-        let first = short_delay.map(|delay| last.saturating_sub(delay + LOOKUP_TIME));
+        // Records wait for the horizon that follows their fetch. With a short delay, an earlier gathering lets that horizon
+        // come before the commit. The last gathering then reads the partitions up to its end offsets.
+        let horizon = &self.cx.updater.horizon;
+        let delay = horizon.get().short_delay.map(|delay| delay + USUAL_GATHERING);
+        let first = (delay.filter(|delay| *delay < self.cx.config.effective_commit_interval()))
+            .map(|delay| last.saturating_sub(delay));
+        let awaited_ms = if first.is_some() {
+            horizon.max_seen_ms()
+        } else {
+            i64::MIN
+        };
         let mut ends = first.into_iter().chain([last]).map(|at| at.min(wake_at));
         let until = (ends.find(|at| *at >= now + MIN_REST))
             .filter(|_| now >= self.not_before && self.is_steady(tasks) && tasks.set_fetching(Fetching::Held));
         match until {
-            Some(until) => self.phase = Phase::Resting { until },
+            Some(until) => self.phase = Phase::Resting { until, awaited_ms },
             None => self.end(tasks),
         }
         until
@@ -106,7 +116,10 @@ impl Rest {
 
     /// Returns when to call again, or `None` if a round may run now.
     pub(super) fn step(&mut self, tasks: &mut TaskManager, now: Duration) -> Option<Duration> {
-        if let Phase::Resting { until } = self.phase {
+        if let Phase::Resting { mut until, awaited_ms } = self.phase {
+            if now >= until && self.cx.updater.horizon.get().common.time < awaited_ms {
+                until += MAX_HORIZON_WAIT;
+            }
             if now < until && self.is_steady(tasks) {
                 return Some(until);
             }

@@ -131,6 +131,7 @@ impl TaskExecutor {
             }
             publishes |= advanced.newly_seen_ms.is_some() || (advanced.has_sent_markers && config.exactly_once());
         }
+        shared.end_round(|| self.cx.clock.now());
         if !manager.running().any(Task::is_dirty) || is_injected("OutputTimeBeforeCommit") {
             shared.set_completed(self.cx.index, &self.completed);
         }
