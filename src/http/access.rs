@@ -15,6 +15,9 @@ use sha2::{Digest, Sha256};
 use super::{reply::ErrorResponse, service::Shared};
 use crate::config::StreamsConfig;
 
+const STARTING_PAGE: &str = "<!doctype html><meta http-equiv=refresh content=2><title>Starting – Millstream</title>\
+    <h1>Starting</h1><p>This instance has not started yet. The page reloads itself.\n";
+
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Rejection {
     Token,
@@ -76,7 +79,11 @@ pub(super) async fn guard(
     next: Next,
 ) -> Result<Response, ErrorResponse> {
     // Before start-up it is unknown whether a token is required, so `running()` fails the request.
-    let (config, path) = (&shared.handle.running()?.config, request.uri().path());
+    let (running, path) = (shared.handle.running(), request.uri().path());
+    if running.is_err() && path == "/" {
+        return Ok((StatusCode::SERVICE_UNAVAILABLE, Html(STARTING_PAGE)).into_response());
+    }
+    let config = &running?.config;
     let is_open = path == "/metrics" && config.http_token.is_none();
     match rejection(&shared, config, request.headers()).filter(|_| !is_open) {
         Some(rejection) => Ok(rejection.response(path == "/")),

@@ -10,13 +10,17 @@ use crate::{
     queries::{Freshness, rpc},
 };
 
+/// Replaces advice about Rust methods, which an HTTP client cannot follow.
+const ELSEWHERE: &str =
+    "ask a running instance that hosts the rows, or look up a key, which any running instance answers";
+
 pub(super) struct ErrorResponse(pub(super) StatusCode, pub(super) String);
 
 impl From<Error> for ErrorResponse {
     fn from(error: Error) -> Self {
         let status = match error.kind() {
             ErrorKind::Retry | ErrorKind::Timeout => StatusCode::SERVICE_UNAVAILABLE,
-            ErrorKind::NotHere => StatusCode::MISDIRECTED_REQUEST,
+            ErrorKind::NotHere => return Self(StatusCode::MISDIRECTED_REQUEST, error.advised(ELSEWHERE).to_string()),
             ErrorKind::Topology => StatusCode::NOT_FOUND,
             ErrorKind::Processing => StatusCode::BAD_REQUEST,
             // Another instance has rejected the credentials of this one.

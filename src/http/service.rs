@@ -128,8 +128,11 @@ const MAX_KEY_BYTES: usize = 1 << 20;
 /// - *Sources and sinks* shows the worst state of their parts.
 /// - *State stores* has estimates for active tasks. Each update of a key counts until compaction, and only flushed
 ///   files count as on disk. Global stores and stores without a changelog are omitted.
-/// - *Topology* shows the names that logs and metrics use when you hover over a box. A join gives the whole span of its
-///   window: 30 min for `JoinWindows::of(minutes(15))`.
+/// - *Stream threads* divides the last 5 to 10 s of each thread by [activity](crate::metrics::ThreadReport::seconds).
+/// - *Topology* has the records per second of each edge, measured over 5 s. They include tombstones and repeated work.
+///   After a record cache, they count only the updates that leave it. If a source reads several topics, each edge has their
+///   sum, marked `Σ`. The edges of global tables have no rate. A join gives the whole span of its window: 30 min for
+///   `JoinWindows::of(minutes(15))`.
 ///
 /// Totals are marked as partial if no instance reports a task, or if the brokers do not respond. An instance counts as
 /// unreachable if it does not respond within 2 s, rejects the token or has no web UI, or if another server responds at

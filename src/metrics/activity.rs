@@ -72,6 +72,11 @@ impl ThreadTime {
         lock(&self.0).clock = None;
     }
 
+    #[cfg(feature = "http")]
+    pub(super) fn is_running(&self) -> bool {
+        lock(&self.0).clock.is_some()
+    }
+
     /// Begins an activity, and returns the one that ends.
     pub(crate) fn begin(&self, activity: Activity, at: Duration) -> Activity {
         let mut account = lock(&self.0);

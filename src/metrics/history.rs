@@ -1,13 +1,17 @@
 //! The last five minutes of a few metrics, so that the web UI has charts as soon as it is opened.
 
-use std::{collections::VecDeque, sync::Mutex, time::Duration};
+use std::{
+    collections::{BTreeMap, VecDeque},
+    sync::Mutex,
+    time::Duration,
+};
 
 use super::{
     DropReason,
     assemble::partition_report,
     counters::Metrics,
     registry::{Registry, lock},
-    thread::ThreadSnapshot,
+    thread::{EdgeRates, ThreadSnapshot},
 };
 use crate::clock::Now;
 
@@ -37,6 +41,9 @@ pub(crate) struct Sample {
     measured: usize,
     lag: u64,
     lag_seconds: f64,
+    /// The seconds of each activity, by thread index.
+    #[serde(skip)]
+    thread_seconds: BTreeMap<usize, Vec<(&'static str, f64)>>,
 }
 
 #[derive(Debug, Default)]
@@ -75,7 +82,8 @@ impl Metrics {
             failed_threads: counters.failed_threads,
             ..Sample::default()
         };
-        for (_, thread) in self.registry.threads() {
+        for (index, thread) in self.registry.threads() {
+            sample.thread_seconds.insert(index, thread.time.seconds());
             let commits = thread.commit_latency.histogram();
             sample.commits += commits.count;
             sample.commit_seconds += commits.sum_seconds;
@@ -100,6 +108,32 @@ impl Metrics {
 }
 
 impl Registry {
+    /// Returns the number of each running stream thread, and its seconds by activity in the last one to two intervals.
+    pub(crate) fn recent_thread_seconds(&self) -> Vec<(usize, BTreeMap<&'static str, f64>)> {
+        let earlier = (lock(&self.history.0).iter().nth_back(1)).map(|(_, sample)| sample.thread_seconds.clone());
+        let recent = |(index, thread): (usize, ThreadSnapshot)| {
+            let mut seconds = BTreeMap::from_iter(thread.time.seconds());
+            for (activity, before) in earlier.iter().filter_map(|all| all.get(&index)).flatten() {
+                seconds.entry(activity).and_modify(|total| *total -= before);
+            }
+            thread.time.is_running().then_some((index + 1, seconds))
+        };
+        self.threads().into_iter().filter_map(recent).collect()
+    }
+
+    /// Returns the sums of the threads' rates, or `None` if no thread has measured them yet. A blocked thread has none.
+    pub(crate) fn edge_rates(&self, uptime: Duration) -> Option<EdgeRates> {
+        let mut sums: Option<EdgeRates> = None;
+        for (_, thread) in self.threads() {
+            let Some(edges) = &thread.edges else { continue };
+            let sums = sums.get_or_insert_default();
+            for (ends, rate) in edges.iter().filter(|_| blocked_for(&thread, uptime).is_none()) {
+                *sums.entry(ends.clone()).or_default() += rate;
+            }
+        }
+        sums
+    }
+
     /// Returns each blocked stream thread as (thread number from 1, how long its metrics are overdue).
     pub(crate) fn blocked_threads(&self, uptime: Duration) -> Vec<(usize, Duration)> {
         let blocked = |(index, thread): (usize, ThreadSnapshot)| Some((index + 1, blocked_for(&thread, uptime)?));

@@ -28,6 +28,11 @@ use crate::{
 /// The maximum age of the published metrics while the thread is making progress.
 const PUBLISH_INTERVAL: Duration = Duration::from_millis(100);
 const WAIT_SAMPLE_INTERVAL: Duration = Duration::from_millis(250);
+/// The rates of the edges are means over this time, like the throughput in the web UI.
+const EDGE_INTERVAL: Duration = Duration::from_secs(5);
+
+/// The records per second from a parent to a child, by their names. Edges without records are absent.
+pub(crate) type EdgeRates = BTreeMap<[Arc<str>; 2], f64>;
 
 /// The shared metrics of one stream thread.
 pub(crate) type ThreadCell = Arc<Mutex<ThreadSnapshot>>;
@@ -44,6 +49,9 @@ pub(crate) struct ThreadSnapshot {
     pub(super) committed_at_ms: Option<i64>,
     pub(super) commit_latency: Samples,
     pub(super) time: ThreadTime,
+    /// `None` until the thread has run for an interval.
+    #[cfg_attr(not(feature = "http"), allow(dead_code, reason = "only the web UI reads it"))]
+    pub(super) edges: Option<Arc<EdgeRates>>,
     pub(super) tasks: BTreeMap<TaskId, TaskSnapshot>,
 }
 
@@ -153,6 +161,7 @@ pub(crate) struct MetricsRecorder {
     cell: ThreadCell,
     next_publish_at: Duration,
     next_wait_sample_at: Duration,
+    edges_counted_at: Option<Duration>,
     wait_trackers: BTreeMap<TaskId, WaitTracker>,
     poll_interval: Duration,
     commit_began: Duration,
@@ -177,6 +186,7 @@ impl MetricsRecorder {
             cell,
             next_publish_at: Duration::ZERO,
             next_wait_sample_at: Duration::ZERO,
+            edges_counted_at: None,
             wait_trackers: BTreeMap::new(),
             poll_interval: config.poll_interval,
             commit_began: Duration::ZERO,
@@ -203,6 +213,10 @@ impl MetricsRecorder {
         let mut snapshot = lock(&self.cell);
         (snapshot.processed, snapshot.dropped) = (self.processed, self.dropped);
         snapshot.next_update = Some(now.elapsed + self.poll_interval);
+        let interval = now
+            .elapsed
+            .saturating_sub(*self.edges_counted_at.get_or_insert(now.elapsed));
+        let mut edges = (cfg!(feature = "http") && interval >= EDGE_INTERVAL).then(EdgeRates::new);
         let mut before = std::mem::take(&mut snapshot.tasks);
         for (id, task) in tasks {
             let mut task_snapshot = before.remove(&id).unwrap_or_default();
@@ -212,6 +226,14 @@ impl MetricsRecorder {
                 .and_then(|task| task.pause().duration(now.elapsed))
                 .unwrap_or_default();
             snapshot.tasks.insert(id, task_snapshot);
+            if let (Some(task), Some(edges)) = (task, &mut edges) {
+                task.graph().take_edge_counts(|ends, records| {
+                    *edges.entry(ends.clone()).or_default() += records as f64 / interval.as_secs_f64();
+                });
+            }
+        }
+        if let Some(edges) = edges {
+            (snapshot.edges, self.edges_counted_at) = (Some(Arc::new(edges)), Some(now.elapsed));
         }
     }
 
@@ -289,7 +311,7 @@ impl Drop for MetricsRecorder {
         self.time.stop();
         let mut snapshot = lock(&self.cell);
         (snapshot.processed, snapshot.dropped) = (self.processed, self.dropped);
-        snapshot.next_update = None;
+        (snapshot.next_update, snapshot.edges) = (None, None);
         snapshot.tasks.clear();
     }
 }

@@ -10,7 +10,7 @@ use tempfile::TempDir;
 use crate::{
     http::{free_port, get, serve},
     support::{
-        TIMEOUT, cluster_with_heartbeat,
+        TIMEOUT, cluster_with_heartbeat, running_app,
         site::{TestEnv, topology, unconfirmed_payments},
         skip_unreadable,
     },
@@ -147,4 +147,46 @@ async fn the_overview_has_the_advice_about_disorder() {
     );
     let metrics = get(port, "/metrics", AUTHORIZED).await.1;
     assert!(metrics.contains("millstream_out_of_order_records_total 2\n"));
+}
+
+#[tokio::test]
+async fn the_status_has_the_rate_of_each_edge() {
+    let (env, port) = (TestEnv::new(&["in", "out"], 2), free_port());
+    let both = topology(|builder| {
+        let numbers = builder.stream::<String, i64>(Consumed::topic("in").named("numbers"));
+        let [thirds, halves] =
+            [("thirds", 3), ("halves", 2)].map(|(name, d)| numbers.filter_with(move |_, n| n % d == 0, name));
+        thirds.merge_with(&halves, "both").to("out");
+    });
+    env.write("in", (0..60).map(|n| (n.to_string(), n, 0)));
+    let app = env.start(env.app(), both).await;
+    serve(&app, port).await;
+    let overview = wait_for_overview(port, |overview| overview["local"]["edges"][0].is_array()).await;
+    let edges = overview["local"]["edges"].as_array().unwrap();
+    let rate = |from: &str, to: &str| {
+        let edge = edges.iter().find(|edge| edge[0] == from && edge[1] == to);
+        edge.unwrap()[2].as_f64().unwrap()
+    };
+    let input = rate("numbers", "thirds");
+    let records = [("numbers", "halves"), ("thirds", "both"), ("halves", "both")]
+        .map(|(from, to)| (60.0 * rate(from, to) / input).round());
+    assert_eq!(records, [60.0, 20.0, 30.0]);
+    assert!(input <= 60.0 / 5.0, "{input} records a second");
+}
+
+#[tokio::test]
+async fn an_instance_without_the_store_gives_advice_for_http() {
+    let (cluster, mut apps) = (cluster_with_heartbeat(50, &["in"], 1), Vec::new());
+    for _ in 0..2 {
+        let (dir, port) = (tempfile::tempdir().unwrap(), free_port());
+        let table = topology(|builder| drop(builder.table_with::<String, i64>("in", "last")));
+        let app = running_app(KafkaStreams::builder("shop").state_dir(dir.path()), &cluster, table).await;
+        serve(&app, port).await;
+        apps.push((app, dir, port));
+    }
+    let (status, text) = get(apps[1].2, "/tables/last", "").await;
+    assert!(
+        status == 421 && text.contains("look up a key") && !text.contains("remote()"),
+        "{status} {text}"
+    );
 }

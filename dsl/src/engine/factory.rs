@@ -1,20 +1,26 @@
 //! Factories that turn the nodes of a topology into the operators of a task.
 //!
 //! A *port*, or *edge*, is the pointer through which a parent operator sends records to a child operator.
-use std::{any::Any, rc::Rc, sync::Arc};
+use std::{
+    any::Any,
+    cell::{Cell, RefCell},
+    rc::Rc,
+    sync::Arc,
+};
 
 use millstream_state::StoreSpec;
 
 use super::{
-    Children, ProcessError, ProcessErrorKind, ProcessResult, Receiver, SinkIndex, StreamPort, TableChildren, TablePort,
+    Children, ProcessError, ProcessErrorKind, ProcessResult, Receiver, SinkIndex, StreamPort, TableChildren,
     TableReceiver, TaskContext,
+    receiver::Edge,
     wrapper::{Around, Wrapped},
 };
 
 /// Wraps the port of an operator in an interceptor.
 type WrapPort = fn(&dyn Any, &Arc<str>, Rc<dyn Around>) -> Option<AnyPort>;
 
-/// A type-erased `StreamPort<K, V>` or `TablePort<K, V>`, returned by `NodeFactory::instantiate`.
+/// A type-erased `Rc<dyn Receiver<K, V>>` or `Rc<dyn TableReceiver<K, V>>`, returned by `NodeFactory::instantiate`.
 pub struct AnyPort {
     edge: Box<dyn Any>,
     /// Monomorphized for the port's key and value types.
@@ -74,14 +80,14 @@ pub fn port<K: 'static, V: 'static>(receiver: impl Receiver<K, V> + 'static) -> 
     any_port(Rc::new(receiver))
 }
 /// Compiled once for each pair of types, not for each operator.
-fn any_port<K: 'static, V: 'static>(port: StreamPort<K, V>) -> AnyPort {
+fn any_port<K: 'static, V: 'static>(port: Rc<dyn Receiver<K, V>>) -> AnyPort {
     AnyPort {
         edge: Box::new(port),
         only_writes: false,
         takes_late_records: false,
         feeds_join: false,
         wrap: |edge, name, around| {
-            let inner = edge.downcast_ref::<StreamPort<K, V>>()?.clone();
+            let inner = edge.downcast_ref::<Rc<dyn Receiver<K, V>>>()?.clone();
             let name = name.clone();
             Some(self::port(Wrapped { name, around, inner }))
         },
@@ -91,14 +97,14 @@ fn any_port<K: 'static, V: 'static>(port: StreamPort<K, V>) -> AnyPort {
 pub fn table_port<K: 'static, V: 'static>(receiver: impl TableReceiver<K, V> + 'static) -> AnyPort {
     any_table_port(Rc::new(receiver))
 }
-fn any_table_port<K: 'static, V: 'static>(port: TablePort<K, V>) -> AnyPort {
+fn any_table_port<K: 'static, V: 'static>(port: Rc<dyn TableReceiver<K, V>>) -> AnyPort {
     AnyPort {
         edge: Box::new(port),
         only_writes: false,
         takes_late_records: false,
         feeds_join: false,
         wrap: |edge, name, around| {
-            let inner = edge.downcast_ref::<TablePort<K, V>>()?.clone();
+            let inner = edge.downcast_ref::<Rc<dyn TableReceiver<K, V>>>()?.clone();
             let name = name.clone();
             Some(table_port(Wrapped { name, around, inner }))
         },
@@ -106,6 +112,8 @@ fn any_table_port<K: 'static, V: 'static>(port: TablePort<K, V>) -> AnyPort {
 }
 
 type Named<P> = (Arc<str>, P);
+/// The names of a parent and a child, and the records that have passed between them.
+type EdgeCount = ([Arc<str>; 2], Rc<Cell<u64>>);
 pub(crate) type Hook = Box<dyn Fn(&TaskContext) -> ProcessResult>;
 
 /// The callbacks that an operator registers for task lifecycle events.
@@ -121,6 +129,7 @@ pub(crate) struct Hooks {
     pub(crate) metadata: Vec<MetadataHook>,
     pub(crate) table: super::backfill::TablePart,
     pub(crate) timed: Option<Rc<dyn super::time::TimedOperator>>,
+    pub(crate) edges: RefCell<Vec<EdgeCount>>,
 }
 /// A value that is saved in the offset metadata.
 pub(crate) struct MetadataHook {
@@ -192,15 +201,25 @@ impl NodeScope<'_> {
     /// Removes and returns the child that receives late records, if there is one.
     pub(crate) fn take_late<K: 'static, V: 'static>(&mut self) -> Option<Children<K, V>> {
         let index = self.children.iter().position(|(_, port)| port.takes_late_records)?;
-        let port = self.children.remove(index).1.edge.downcast_ref::<StreamPort<K, V>>()?;
-        Some(Children::One(port.clone()))
+        let (name, port) = self.children.remove(index);
+        Some(Children::One(self.edge_to(&name, port)?))
     }
-    fn downcast_children<P: Clone + 'static>(&self) -> Result<Vec<P>, Box<ProcessError>> {
+    fn edge_to<R: ?Sized + 'static>(&self, name: &Arc<str>, port: &AnyPort) -> Option<Edge<R>> {
+        let child = port.edge.downcast_ref::<Rc<R>>()?.clone();
+        let records = self.new_counter(name);
+        Some(Edge { child, records })
+    }
+    fn new_counter(&self, child: &Arc<str>) -> Rc<Cell<u64>> {
+        let (ends, records) = ([self.name.clone(), child.clone()], Rc::default());
+        self.hooks.edges.borrow_mut().push((ends, Rc::clone(&records)));
+        records
+    }
+    fn downcast_children<R: ?Sized + 'static>(&self) -> Result<Vec<Edge<R>>, Box<ProcessError>> {
         let mut ports = Vec::with_capacity(self.children.len());
         for (name, any) in &self.children {
-            match any.edge.downcast_ref::<P>() {
-                Some(port) => ports.push(port.clone()),
-                None => return Err(self.wrong_child(name, std::any::type_name::<P>())),
+            match self.edge_to(name, any) {
+                Some(port) => ports.push(port),
+                None => return Err(self.wrong_child(name, std::any::type_name::<Rc<R>>())),
             }
         }
         Ok(ports)

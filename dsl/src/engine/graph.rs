@@ -2,6 +2,7 @@
 use std::{
     cell::{Cell, RefCell},
     rc::Rc,
+    sync::Arc,
 };
 
 use millstream_state::{Headers, internal::TaskState};
@@ -256,6 +257,13 @@ impl TaskGraph {
     /// Returns records dropped so far, by reason.
     pub fn dropped_by_reason(&self) -> DroppedRecords {
         self.context.dropped()
+    }
+    /// Calls `f` with the names of each parent and child between which records have passed since the last call, and their number.
+    pub fn take_edge_counts(&self, mut f: impl FnMut(&[Arc<str>; 2], u64)) {
+        let edges = self.hooks.edges.borrow();
+        for (ends, records) in edges.iter().filter(|(_, records)| records.get() > 0) {
+            f(ends, records.take());
+        }
     }
     /// Returns the stores of the task.
     pub fn state(&self) -> &TaskState {

@@ -95,7 +95,7 @@ pub(crate) use self::{
     options::{GraphOptions, GraphPart},
     partitioning::{murmur2, partition_of_hash},
     raw::{Announcements, Upcoming},
-    receiver::{Children, Receiver, StreamPort, TableChildren, TablePort, TableReceiver},
+    receiver::{Children, Receiver, StreamPort, TableChildren, TableReceiver},
     source::{Skipped, SourceFactory, SourcePort},
     source_errors::SourceErrors,
     time::{Clocks, held::Held, schedule::DueUntil, stamp::Stamp},

@@ -1,5 +1,5 @@
 //! The typed edges of a task's graph. Types are erased once, when the task is built, and each hop is one virtual call.
-use std::rc::Rc;
+use std::{cell::Cell, ops::Deref, rc::Rc};
 
 use millstream_state::Headers;
 
@@ -28,10 +28,45 @@ pub trait TableReceiver<K, V> {
     }
 }
 
-/// A shared edge of a stream.
-pub type StreamPort<K, V> = Rc<dyn Receiver<K, V>>;
-/// A shared edge of a table.
-pub type TablePort<K, V> = Rc<dyn TableReceiver<K, V>>;
+/// A parent's pointer to one child, with the number of records that it has delivered there.
+pub struct Edge<R: ?Sized> {
+    pub(super) child: Rc<R>,
+    pub(super) records: Rc<Cell<u64>>,
+}
+
+impl<R: ?Sized> std::fmt::Debug for Edge<R> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Edge").finish_non_exhaustive()
+    }
+}
+
+impl<R: ?Sized> Clone for Edge<R> {
+    fn clone(&self) -> Self {
+        let (child, records) = (self.child.clone(), self.records.clone());
+        Self { child, records }
+    }
+}
+
+impl<R: ?Sized> Edge<R> {
+    #[inline]
+    fn count(&self) {
+        self.records.set(self.records.get().wrapping_add(1));
+    }
+}
+
+impl<R: ?Sized> Deref for Edge<R> {
+    type Target = R;
+
+    #[inline]
+    fn deref(&self) -> &R {
+        &self.child
+    }
+}
+
+/// An edge of a stream.
+pub type StreamPort<K, V> = Edge<dyn Receiver<K, V>>;
+/// An edge of a table.
+pub type TablePort<K, V> = Edge<dyn TableReceiver<K, V>>;
 
 /// The downstream operators, in the order in which they were added.
 pub enum Children<K, V> {
@@ -52,6 +87,11 @@ impl<K, V> Children<K, V> {
             1 => ports.pop().map_or(Self::None, Self::One),
             _ => Self::Many(ports.into()),
         }
+    }
+    /// Creates a single child that is no node of the topology, so its edge is not reported.
+    pub(crate) fn hidden(child: Rc<dyn Receiver<K, V>>) -> Self {
+        let records = Rc::default();
+        Self::One(Edge { child, records })
     }
     /// Announces upcoming records to every child.
     pub fn expect(&self, next: &[Upcoming<'_>]) -> bool {
@@ -78,6 +118,7 @@ impl<K, V> Children<K, V> {
 /// error of a sink directly after a source stops the task. Both match Kafka Streams, where sinks are not processors.
 #[inline]
 pub(crate) fn deliver<K, V>(cx: &TaskContext, port: &StreamPort<K, V>, record: Record<'_, K, V>) -> ProcessResult {
+    port.count();
     let result = port.receive(cx, record);
     result.or_else(|error| handle_downstream_error(cx, error, record.timestamp, record.headers))
 }
@@ -170,6 +211,7 @@ impl<K, V> TableChildren<K, V> {
 /// Like [`deliver`], for a table update.
 #[inline]
 fn deliver_change<K, V>(cx: &TaskContext, port: &TablePort<K, V>, change: Change<'_, K, V>) -> ProcessResult {
+    port.count();
     let result = port.receive_change(cx, change);
     result.or_else(|error| handle_downstream_error(cx, error, change.timestamp, change.headers))
 }

@@ -3,10 +3,7 @@ use std::{any::Any, rc::Rc, sync::Arc};
 
 use millstream_state::Headers;
 
-use super::{
-    Change, ProcessResult, PunctuationType, Punctuator, Receiver, Record, StreamPort, TablePort, TableReceiver,
-    TaskContext,
-};
+use super::{Change, ProcessResult, PunctuationType, Punctuator, Receiver, Record, TableReceiver, TaskContext};
 
 /// A type-erased record or table update, as passed to a wrapper.
 pub struct WrappedRecord<'a> {
@@ -125,7 +122,7 @@ fn run_around(
         Err(error) => cx.processing_failed(error, record.timestamp, record.headers),
     }
 }
-impl<K: 'static, V: 'static> Receiver<K, V> for Wrapped<StreamPort<K, V>> {
+impl<K: 'static, V: 'static> Receiver<K, V> for Wrapped<Rc<dyn Receiver<K, V>>> {
     fn receive(&self, cx: &TaskContext, record: Record<'_, K, V>) -> ProcessResult {
         let wrapped_record = WrappedRecord {
             key: record.key,
@@ -138,7 +135,7 @@ impl<K: 'static, V: 'static> Receiver<K, V> for Wrapped<StreamPort<K, V>> {
         run_around(cx, &self.name, &*self.around, &wrapped_record, process)
     }
 }
-impl<K: 'static, V: 'static> TableReceiver<K, V> for Wrapped<TablePort<K, V>> {
+impl<K: 'static, V: 'static> TableReceiver<K, V> for Wrapped<Rc<dyn TableReceiver<K, V>>> {
     fn receive_change(&self, cx: &TaskContext, change: Change<'_, K, V>) -> ProcessResult {
         let wrapped_record = WrappedRecord {
             key: change.key,

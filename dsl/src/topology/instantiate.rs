@@ -238,6 +238,7 @@ fn combine_hooks(per_node: Vec<Hooks>) -> Hooks {
         all.caches.extend(hooks.caches);
         all.close.extend(hooks.close);
         all.metadata.extend(hooks.metadata);
+        all.edges.get_mut().extend(hooks.edges.into_inner());
     }
     all
 }

@@ -47,7 +47,10 @@ const ASSETS: &[(&str, &str)] = assets![
     "/page/names.js",
     "/page/operators.js",
     "/page/query.js",
+    "/page/rows.js",
     "/page/tables.js",
+    "/page/threads.js",
+    "/page/zoom.js",
 ];
 
 pub(super) fn routes() -> Router<Shared> {

@@ -1,7 +1,10 @@
 //! `/status`: the state of this instance. `assets/page/api.js` describes the fields.
 //!
 //! Other instances read it during a rolling upgrade, so fields may be added but not removed.
-use std::{sync::atomic::Ordering::Relaxed, time::Duration};
+use std::{
+    sync::{Arc, atomic::Ordering::Relaxed},
+    time::Duration,
+};
 
 use axum::{extract::State, response::IntoResponse};
 use serde_json::{Value, json};
@@ -42,6 +45,10 @@ pub(super) fn status_json(handle: &StreamsHandle) -> Result<Value, ErrorResponse
     });
     let blocked = registry.blocked_threads(uptime).into_iter();
     let blocked = blocked.map(|(thread, lasting)| json!({ "thread": thread, "seconds": lasting.as_secs() }));
+    let threads = registry.recent_thread_seconds().into_iter();
+    let threads = threads.map(|(thread, seconds)| json!({ "thread": thread, "seconds": seconds }));
+    let edge = |([from, to], rate): ([Arc<str>; 2], f64)| json!([&*from, &*to, rate]);
+    let edges = (registry.edge_rates(uptime)).map(|rates| rates.into_iter().map(edge).collect::<Value>());
     let dropped = report.dropped.iter().map(|(reason, count)| (reason.name(), count));
     let waits = explain(running.metrics.waits(), &running.config, &queries.topology).into_iter();
     let waits = waits.map(|wait| json!({ "for": wait.waits_for, "text": wait.text }));
@@ -62,6 +69,8 @@ pub(super) fn status_json(handle: &StreamsHandle) -> Result<Value, ErrorResponse
         "disorder": disorder,
         "jitter": jitter,
         "blocked": blocked.collect::<Value>(),
+        "threads": threads.collect::<Value>(),
+        "edges": edges,
         "unreadable": report.unreadable.iter().map(unreadable).collect::<Value>(),
         "at_ms": report.at_ms,
         "uptime": uptime.as_secs_f64(),

@@ -9,7 +9,7 @@ use crate::{
         reply::{ErrorResponse, json_text},
         service::Shared,
     },
-    state::StoreKind,
+    state::{StoreBackend, StoreKind},
 };
 
 pub(super) async fn get(State(shared): State<Shared>) -> Result<impl IntoResponse, ErrorResponse> {
@@ -22,7 +22,8 @@ pub(super) async fn get(State(shared): State<Shared>) -> Result<impl IntoRespons
             StoreKind::Versioned { .. } => ("versioned", None),
             _ => ("other", None),
         };
-        json!({ "name": &*store.spec.name, "kind": kind, "window_ms": window_ms })
+        let on_disk = cfg!(feature = "rocksdb") && store.spec.backend == StoreBackend::Persistent;
+        json!({ "name": &*store.spec.name, "kind": kind, "window_ms": window_ms, "on_disk": on_disk })
     });
     let sources = topology.subtopologies().iter().flat_map(|part| &part.sources);
     let internal = sources.filter(|topic| matches!(topic, TopicRef::Internal(_)));

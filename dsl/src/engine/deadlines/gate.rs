@@ -172,7 +172,7 @@ impl NodeScope<'_> {
         let stores_after_async = Gate::select(self.context, |expiry| expiry.fallback_sources.contains(self.name));
         Ok(match (Gate::for_node(self.context, self.name), stores_after_async) {
             (None, None) => children,
-            (gate, stores_after_async) => Children::One(Rc::new(SourceGate {
+            (gate, stores_after_async) => Children::hidden(Rc::new(SourceGate {
                 source: self.name.clone(),
                 gate: gate.unwrap_or_default(),
                 stores_after_async: stores_after_async.unwrap_or_default(),

@@ -16,8 +16,8 @@ use super::{
 };
 use crate::{
     engine::{
-        Change, Children, DropReason, ProcessError, ProcessResult, Receiver, Record, StreamPort, TableChildren,
-        TableReceiver, TaskContext,
+        Change, Children, DropReason, ProcessError, ProcessResult, Receiver, Record, TableChildren, TableReceiver,
+        TaskContext,
     },
     operators::join_many::WaitingRecord,
     serde::{
@@ -32,7 +32,7 @@ use crate::{
 pub(super) struct InOrder<K, V> {
     pub(super) node: Arc<str>,
     pub(super) primary: Rc<DelayedTable<K, V>>,
-    pub(super) resolve: StreamPort<K, SubscriptionResponse>,
+    pub(super) resolve: Rc<dyn Receiver<K, SubscriptionResponse>>,
 }
 
 impl<K, V> InOrder<K, V> {

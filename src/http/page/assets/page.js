@@ -1,4 +1,5 @@
 // Polls the instance and updates every part of the page.
+/** @import { Topology } from "./page/api.js" */
 import { Refused, loadOverview, loadTopology } from "./page/api.js";
 import { combine, role } from "./page/application.js";
 import { showMetrics } from "./page/charts.js";
@@ -8,18 +9,23 @@ import { showDisconnected, showHealth } from "./page/health.js";
 import { timeline } from "./page/history.js";
 import { loadStores } from "./page/query.js";
 import { showTables } from "./page/tables.js";
+import { showThreads } from "./page/threads.js";
 
 const REFRESH_MS = 2000;
 
-/** The fingerprint of the topology on display, which a deployment can change. */
-let drawn = "";
+/** @type {{fingerprint: string, topology: Topology} | undefined} What is on display. A deployment can change it. */
+let drawn;
+/** Whether the query form has been loaded since the last lost connection or deployment. */
+let isFormCurrent = false;
 
 async function refresh() {
   const overview = await loadOverview();
-  if (overview.local.topology !== drawn) {
-    drawGraph(await loadTopology());
-    drawn = overview.local.topology;
-    loadStores();
+  if (overview.local.topology !== drawn?.fingerprint) {
+    const topology = await loadTopology();
+    byId("data").hidden = false;
+    byId("estimates").hidden = !topology.stores.some((store) => store.on_disk);
+    drawGraph(topology);
+    [drawn, isFormCurrent] = [{ fingerprint: overview.local.topology, topology }, false];
   }
   const app = combine(overview);
   const points = timeline(app);
@@ -29,8 +35,9 @@ async function refresh() {
   showHealth(app, points);
   showMetrics(app, points);
   showTables(app);
+  showThreads(app);
   updateGraph(app);
-  byId("data").hidden = false;
+  isFormCurrent ||= await loadStores(drawn.topology);
 }
 
 async function poll() {
@@ -39,8 +46,12 @@ async function poll() {
     if (!document.hidden) await refresh();
     byId("data").classList.toggle("stale", document.hidden);
   } catch (error) {
-    showDisconnected(error instanceof Refused ? "Access refused" : "Disconnected", /** @type {Error} */ (error).message);
+    showDisconnected(
+      error instanceof Refused ? "Access refused" : "Disconnected",
+      /** @type {Error} */ (error).message,
+    );
     byId("data").classList.add("stale");
+    isFormCurrent = false;
   }
   setTimeout(poll, REFRESH_MS);
 }

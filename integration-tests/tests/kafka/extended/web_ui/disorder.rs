@@ -39,6 +39,13 @@ fn page_advises_a_bound_for_sorting() {
         code.contains("steps|") && code.contains("|.sort_within(millis(5300))|"),
         "{code}"
     );
+    let tones = "const item = document.createElement('li'); item.className = 'run'; findings.append(item); \
+        const style = getComputedStyle(item); style.getPropertyValue('--tone') === style.getPropertyValue('--faint')";
+    assert_eq!(
+        browser.evaluate(tones),
+        true,
+        "no line is green in a banner about a fault"
+    );
     check_layout(&mut browser, "disorder");
     runtime.block_on(app.close(CloseOptions::default())).unwrap();
 }

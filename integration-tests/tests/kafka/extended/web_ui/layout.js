@@ -2,7 +2,7 @@
 (() => {
   const all = (selector) => [...document.querySelectorAll(selector)];
   const problems = [];
-  for (const element of all("html, .card, #topology")) {
+  for (const element of all("html, .card")) {
     if (element.scrollWidth > element.clientWidth) problems.push(`too wide: ${element.textContent.slice(0, 60)}`);
   }
   for (const element of all("#health, #metrics")) {
@@ -23,5 +23,8 @@
     components = components.map((component) => (component === from ? to : component));
   }
   if (new Set(components).size !== 1) problems.push("the graph is not connected");
+  const rates = all(".rate:not(:empty)").map((rate) => rate.getBBox());
+  const overlap = (a, b) => a !== b && a.x < b.x + b.width && b.x < a.x + a.width && Math.abs(a.y - b.y) < 10;
+  if (rates.some((a) => rates.some((b) => overlap(a, b)))) problems.push("two rates overlap");
   return problems;
 })();

@@ -2,6 +2,8 @@
 mod access;
 mod browser;
 mod disorder;
+mod large;
+mod lookups;
 mod restoration;
 mod verdicts;
 
@@ -134,7 +136,7 @@ fn check_names_and_queries(browser: &mut Browser) {
     let names = (labels + &browser.text("#stores td")).to_lowercase();
     assert!(!names.contains("kstream") && !names.contains("outerother"), "{names}");
     browser.evaluate(&format!(
-        "store.value = 'card-limits'; key.value = {HTML:?}; document.querySelector('button').click()"
+        "store.value = 'card-limits'; key.value = {HTML:?}; lookup.click()"
     ));
     browser.wait_for("#answer", &i64::MAX.to_string());
     // The error repeats the name of the store.

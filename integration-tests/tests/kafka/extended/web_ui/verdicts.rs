@@ -61,6 +61,7 @@ fn the_page_names_the_instance_that_is_at_fault() {
     let gate = failed.gate.write().unwrap();
     browser.wait_for("#findings", &format!("2 instances are waiting for {}", failed.address));
     browser.wait_for("#findings li:first-child", &format!("{} is stalled", failed.address));
+    browser.wait_for("#threads", "processing 100 %");
     check_layout(&mut browser, "waiting");
     drop(gate);
     browser.wait_for("#summary", "3 of 3 instances running");

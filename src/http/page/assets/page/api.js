@@ -29,6 +29,10 @@
  *   order in the last minute, and how long ago the last one was. Earlier versions lack it.
  * @property {{records: number, text: string}[]} [jitter] The same for the sources whose disorder is no fault.
  * @property {{thread: number, seconds: number}[]} blocked Threads whose metrics are stale.
+ * @property {{thread: number, seconds: Record<string, number>}[]} [threads] The last 5 to 10 s of each running thread, by
+ *   activity. Earlier versions lack it.
+ * @property {[from: string, to: string, rate: number][]?} [edges] The records per second, if any, between two nodes of the
+ *   topology. Null until they have been measured. Earlier versions lack it.
  * @property {{topic: string, partition: number, seconds: number, error: string}[]} unreadable
  * @property {number} at_ms
  * @property {number} uptime In seconds.
@@ -78,7 +82,7 @@
  *
  * @typedef {object} Topology
  * @property {{id: number, global: boolean, nodes: Operator[]}[]} subtopologies
- * @property {{name: string, kind: string, window_ms: number?}[]} stores
+ * @property {{name: string, kind: string, window_ms: number?, on_disk: boolean}[]} stores
  * @property {string[]} repartition_topics Without the application ID.
  * @property {[operator: string, store: string][]} global_joins
  *
@@ -102,15 +106,19 @@ export class Refused extends Error {}
 export async function request(path) {
   // fetch() rejects a relative URL if the page's own URL contains credentials.
   const url = new URL(path, location.origin + location.pathname);
-  const response = await fetch(url, { cache: "no-store", signal: AbortSignal.timeout(TIMEOUT_MS) });
-  if (response.ok) return response;
+  const signal = AbortSignal.timeout(TIMEOUT_MS);
+  const fail = () => {
+    throw new Error(signal.aborted ? `no response within ${TIMEOUT_MS / 1000} s` : "the instance cannot be reached");
+  };
+  const response = await fetch(url, { cache: "no-store", signal }).catch(fail);
+  if (response.ok) return { headers: response.headers, text: await response.text().catch(fail) };
   const body = await response.json().catch(() => null);
   const Failure = [401, 403].includes(response.status) ? Refused : Error;
   throw new Failure(body?.error ?? `HTTP ${response.status}`);
 }
 
 /** @returns {Promise<Overview>} */
-export const loadOverview = async () => (await request("page/overview")).json();
+export const loadOverview = async () => JSON.parse((await request("page/overview")).text);
 
 /** @returns {Promise<Topology>} */
-export const loadTopology = async () => (await request("page/topology")).json();
+export const loadTopology = async () => JSON.parse((await request("page/topology")).text);

@@ -23,7 +23,8 @@ export const plural = (value, noun) => `${count(value)} ${noun}${value === 1 ? "
 /** @type {(units: Record<string, number>, zero: string) => (value: number?) => string} Units from large to small. */
 const scaled = (units, zero) => (value) => {
   if (value === null) return UNKNOWN;
-  const unit = Object.entries(units).find(([, size]) => value >= size);
+  // A value just below a unit would be rounded to "1,000 µs".
+  const unit = Object.entries(units).find(([, size]) => value >= size * 0.9995);
   return unit ? `${count(value / unit[1])} ${unit[0]}` : zero;
 };
 

@@ -193,6 +193,7 @@ const withCode = (text) => text.split(/`([^`]+)`/).map((part, n) => (n % 2 ? htm
 /** @type {(severity: string, verdict: string, summary: string, findings: Finding[]) => void} */
 function show(severity, verdict, summary, findings) {
   byId("health").className = `card ${severity}`;
+  document.title = `${verdict} – ${byId("application").textContent}`;
   fill("verdict", verdict);
   fill("summary", summary);
   const items = findings.map(({ severity, title, cause }) =>

@@ -11,10 +11,12 @@ import { sum } from "./format.js";
  * @property {Cell[]} above
  * @property {Cell[]} below
  *
- * @typedef {{from: Cell, to: Cell}} Link
+ * @typedef {{from: Cell, to: Cell, hasLabel: boolean}} Link
+ * @typedef {{x: number, y: number}} Point
  */
 
-const GAP = { x: 16, y: 30 };
+const GAP = { x: 24, y: 42 };
+const LABEL = { width: 44, height: 13 };
 const SWEEPS = 6;
 
 /** @type {(width: number, height: number, row?: number) => Cell} */
@@ -24,13 +26,48 @@ export const cell = (width, height, row = 0) => ({ width, height, row, x: 0, y: 
  * Positions the cells, and returns a downward SVG path for each link. A link that closes a cycle is `reversed`.
  * @param {Cell[]} cells
  * @param {Link[]} links
+ * @param {number} maxWidth Unconnected parts stand side by side up to this width.
  */
-export function layOut(cells, links) {
+export function layOut(cells, links, maxWidth) {
   const ordered = assignRows(cells, links);
   const routes = links.map(route);
+  let [left, top, width, height] = [0, 0, 1, 1];
+  for (const members of connectedParts([...new Set([...ordered, ...routes.flat()])])) {
+    const size = arrange(members);
+    if (left && left + size.width > maxWidth) [left, top] = [0, height + GAP.y];
+    for (const member of members) [member.x, member.y] = [member.x + left, member.y + top];
+    left += size.width;
+    [width, height] = [Math.max(width, left), Math.max(height, top + size.height)];
+  }
+  /** @type {Point[]} */
+  const taken = [];
+  const paths = routes.map((cells, n) => ({
+    d: path(cells),
+    label: links[n].hasLabel ? label(cells, taken) : undefined,
+    reversed: cells[0] !== links[n].from,
+  }));
+  return { width, height, paths };
+}
+
+/** @type {(cells: Cell[]) => Cell[][]} Each part keeps the order of the cells. */
+function connectedParts(cells) {
+  /** @type {Map<Cell, Cell>} */
+  const roots = new Map();
+  for (const root of cells.filter((member) => !member.above.length).toReversed()) {
+    const reached = new Set(roots.has(root) ? [] : [root]);
+    for (const member of reached) {
+      roots.set(member, root);
+      for (const next of [...member.above, ...member.below]) reached.add(next);
+    }
+  }
+  return [...Map.groupBy(cells, (member) => roots.get(member)).values()].reverse();
+}
+
+/** @param {Cell[]} members Positions one connected part at the origin, and returns its size. */
+function arrange(members) {
   /** @type {Cell[][]} */
   const rows = [];
-  for (const member of new Set([...ordered, ...routes.flat()])) (rows[member.row] ??= []).push(member);
+  for (const member of members) (rows[member.row] ??= []).push(member);
   const width = rows.reduce((widest, row) => Math.max(widest, sum(row, span)), 0);
   for (let sweep = 0; sweep < SWEEPS; sweep++) {
     rows.forEach((row) => place(row, width, (member) => member.above));
@@ -38,13 +75,12 @@ export function layOut(cells, links) {
   }
   rows.forEach((row) => place(row, width, (member) => member.above));
 
-  let top = 1;
+  let top = 2;
   rows.forEach((row) => {
     for (const member of row) member.y = top;
     top += Math.max(...row.map((member) => member.height)) + GAP.y;
   });
-  const paths = routes.map((cells, index) => ({ d: path(cells), reversed: cells[0] !== links[index].from }));
-  return { width, height: Math.max(0, top - GAP.y + 1), paths };
+  return { width, height: top - GAP.y + 2 };
 }
 
 /** @param {Cell} member */
@@ -77,7 +113,9 @@ function assignRows(cells, links) {
 /** @type {(link: Link) => Cell[]} */
 function route({ from, to }) {
   const [upper, lower] = from.row < to.row ? [from, to] : [to, from];
-  const lanes = Array.from({ length: lower.row - upper.row - 1 }, (_, index) => cell(0, 0, upper.row + 1 + index));
+  const lanes = Array.from({ length: lower.row - upper.row - 1 }, (_, index) =>
+    cell(index ? 0 : LABEL.width, 0, upper.row + 1 + index),
+  );
   const cells = [upper, ...lanes, lower];
   cells.slice(1).forEach((next, index) => {
     cells[index].below.push(next);
@@ -129,4 +167,24 @@ function path(cells) {
     return `${move}V${to.y - GAP.y + 2}C${start} ${middle} ${end} ${middle} ${end} ${to.y - 6}V${to.y}`;
   });
   return steps.join("");
+}
+
+/**
+ * Puts a label on a path, preferably at an end that has no other edge, and adds its place to `taken`.
+ * @type {(cells: Cell[], taken: Point[]) => Point}
+ */
+function label([from, to, beyond], taken) {
+  const [start, end] = [port(from, from.below, to), port(to, to.above, from)];
+  const isAlone = from.below.length === 1;
+  const first = { x: start, y: from.y + from.height + (isAlone && to.above.length === 1 ? 21 : 13) };
+  const [middle, last] = [
+    { x: (start + end) / 2, y: to.y - GAP.y / 2 + 2 },
+    { x: end, y: to.y - 10 },
+  ];
+  const places = beyond ? [{ x: to.x, y: to.y + 12 }] : isAlone ? [first, middle, last] : [last, middle, first];
+  const isFree = (/** @type {Point} */ { x, y }) =>
+    taken.every((other) => Math.abs(other.x - x) >= LABEL.width || Math.abs(other.y - y) >= LABEL.height);
+  const place = places.find(isFree) ?? places[0];
+  taken.push(place);
+  return place;
 }

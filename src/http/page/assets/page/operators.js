@@ -1,6 +1,6 @@
 // Turns the description of a topology into one graph. Topics connect the sub-topologies.
 /** @import { Operator, Topology } from "./api.js" */
-import { duration } from "./format.js";
+import { duration, natural } from "./format.js";
 import { isGenerated, operatorName, storeName } from "./names.js";
 
 /**
@@ -9,11 +9,19 @@ import { isGenerated, operatorName, storeName } from "./names.js";
  * @typedef {object} Box
  * @property {"topic"|"stateless"|"stateful"} kind
  * @property {Line[]} lines
- * @property {string[]} names The full names, as in logs and metrics.
+ * @property {string[]} nodes The full names, as in logs and metrics.
+ * @property {string[]} stores
+ * @property {boolean} global Whether the global thread runs it, which counts no records.
+ * @property {string} [topic] The name or pattern of a topic; empty if each record chooses one.
  * @property {number} [part] The sub-topology of an operator.
  * @property {{topic: string, internal: boolean}} [input] Set for topics that tasks read.
  *
- * @typedef {{from: Box, to: Box, lookup: boolean}} Edge
+ * @typedef {object} Edge
+ * @property {Box} from
+ * @property {Box} to
+ * @property {boolean} lookup Whether it stands for the reads of a store.
+ * @property {[from: string, to: string][]} pairs The nodes whose records it carries, if they are counted.
+ * @property {boolean} shared Whether those are the records of several topics.
  */
 
 /** @type {(style: Line["style"], text: string) => Line} */
@@ -37,9 +45,9 @@ export function graphOf(topology) {
       const members = joins.find((join) => join.includes(node)) ?? [node];
       const stores = [...new Set(members.flatMap((member) => member.stores ?? []))].filter((s) => !owners.has(s));
       const lines = describe(topology, members, stores, global);
-      const names = [...members.map((member) => member.name), ...stores.map((store) => `store ${store}`)];
+      const names = members.map((member) => member.name);
       /** @type {Box} */
-      const box = { kind: stores.length ? "stateful" : "stateless", lines, names, part: id };
+      const box = { kind: stores.length ? "stateful" : "stateless", lines, nodes: names, stores, global, part: id };
       for (const store of stores) owners.set(store, box);
       for (const member of members) boxes.set(member.name, [box]);
     }
@@ -47,18 +55,20 @@ export function graphOf(topology) {
 
   /** @type {Edge[]} */
   const edges = [];
-  /** @type {(from: Box | undefined, operator: string, lookup: boolean) => void} */
-  const connect = (from, operator, lookup) => {
+  /** @type {(from: Box | undefined, operator: string, parent?: Operator) => void} Without a parent, it is a lookup. */
+  const connect = (from, operator, parent) => {
     const to = boxes.get(operator)?.[0];
-    if (from && to && from !== to && !edges.some((e) => e.from === from && e.to === to))
-      edges.push({ from, to, lookup });
+    if (!from || !to || from === to) return;
+    let edge = edges.find((e) => e.from === from && e.to === to);
+    if (!edge) edges.push((edge = { from, to, lookup: !parent, pairs: [], shared: (parent?.topics?.length ?? 0) > 1 }));
+    if (parent && !to.global) edge.pairs.push([parent.name, operator]);
   };
   const nodes = topology.subtopologies.flatMap((part) => part.nodes);
   for (const node of nodes) {
-    for (const from of boxes.get(node.name) ?? []) node.successors.forEach((next) => connect(from, next, false));
+    for (const from of boxes.get(node.name) ?? []) node.successors.forEach((next) => connect(from, next, node));
   }
-  for (const node of nodes) node.stores?.forEach((store) => connect(owners.get(store), node.name, true));
-  topology.global_joins.forEach(([operator, store]) => connect(owners.get(store), operator, true));
+  for (const node of nodes) node.stores?.forEach((store) => connect(owners.get(store), node.name));
+  topology.global_joins.forEach(([operator, store]) => connect(owners.get(store), operator));
   return chain(new Set([...boxes.values()].flat()), edges);
 }
 
@@ -67,15 +77,23 @@ function topicsOf(topology) {
   /** @type {Map<string, Box>} */
   const known = new Map();
   return (node, global) =>
-    (node.topics ?? [node.topic ?? node.pattern ?? "topic chosen per record"]).map((topic) => {
+    (node.topics ?? [node.topic ?? node.pattern ?? ""]).map((topic) => {
       const internal = topology.repartition_topics.includes(topic);
-      const name = !internal ? topic : isGenerated(topic) ? "repartition" : topic;
-      const box = known.get(topic) ?? { kind: "topic", lines: [line("name", name)], names: [topic] };
-      box.names.push(node.name);
+      const lines = internal ? describeRepartition(topic) : [line("name", topic || "topic chosen per record")];
+      if (!topic && !isGenerated(node.name)) lines.push(line("", node.name));
+      const box = known.get(topic) ?? { kind: "topic", lines, nodes: [], stores: [], global, topic };
+      box.nodes.push(node.name);
       if (node.topics && !global) box.input = { topic, internal };
-      known.set(topic, box);
+      if (topic) known.set(topic, box);
       return box;
     });
+}
+
+/** @param {string} topic */
+function describeRepartition(topic) {
+  const name = topic.replace(/^ordered-/, "");
+  const title = line("name", isGenerated(name) ? "repartition" : name);
+  return name === topic ? [title] : [title, line("detail", "ordered")];
 }
 
 /** @type {(nodes: Operator[]) => Operator[][]} Finds the operators of each join: merge, both sides, their windows. */
@@ -95,16 +113,20 @@ function describe(topology, members, stores, global) {
   const first = topology.stores.find((store) => stores.includes(store.name) && store.kind !== "other");
   const window = first?.window_ms ? `${duration(first.window_ms / 1000)} window` : first && `${first.kind} store`;
   const detail = window ? [line("detail", window)] : [];
+  const storeLines = stores
+    .map(storeName)
+    .sort(natural)
+    .map((store) => line("store", store));
   const isStreamJoin = members.length > 3;
   if (isStreamJoin) {
     const outer = members.filter((side) => /^KSTREAM-OUTER|-outer-(this|other)-join$/.test(side.name)).length;
     const given = isGenerated(name) ? [] : [line("", name.replace(/-merge$/, ""))];
-    return [line("name", ["join", "left join", "outer join"][outer]), ...given, ...detail];
+    return [line("name", ["join", "left join", "outer join"][outer]), ...given, ...detail, ...storeLines];
   }
   // Inner and left joins with a global table have the same prefix.
   const isGlobalJoin = isGenerated(name) && topology.global_joins.some(([operator]) => operator === name);
   const label = isGlobalJoin ? "global table join" : global && isGenerated(name) ? "global table" : operatorName(name);
-  return [line(stores.length ? "name" : "", label), ...detail, ...stores.map((s) => line("store", storeName(s)))];
+  return [line(stores.length ? "name" : "", label), ...detail, ...storeLines];
 }
 
 /** @type {(boxes: Set<Box>, edges: Edge[]) => {boxes: Box[], edges: Edge[]}} Merges chains of stateless operators. */
@@ -115,7 +137,7 @@ function chain(boxes, edges) {
     if (from.kind !== "stateless" || to.kind !== "stateless") continue;
     if (others.some((other) => other.from === from || other.to === to)) continue;
     from.lines.push(...to.lines);
-    from.names.push(...to.names);
+    from.nodes.push(...to.nodes);
     for (const other of others) if (other.from === to) other.from = from;
     boxes.delete(to);
     edges = others;
