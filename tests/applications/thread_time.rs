@@ -1,12 +1,26 @@
 //! The time of a stream thread is attributed to what it does or waits for.
 
-use std::{sync::Arc, time::Instant};
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering::SeqCst},
+    },
+    time::Instant,
+};
 
-use millstream::prelude::*;
+use millstream::{
+    cluster::{self, Admin, Cluster, GroupAdmin},
+    internal::cluster::{
+        Consumer, ConsumerConfig, GroupClient, Producer, ProducerConfig, ProducerRecord, Sent, Waker,
+        classic::ClassicMember,
+    },
+    prelude::*,
+};
 
 use crate::support::{
     TIMEOUT, close,
     end_txn::EndTxnGate,
+    forwarding::{Forwarding, ProducerWrapper},
     running_app,
     site::{TestEnv, now_ms},
     until,
@@ -147,4 +161,65 @@ async fn a_commit_in_flight_counts_only_once_it_stops_processing() {
     commit.answer();
     until("all is processed", || app.metrics().records_processed == 141).await;
     close(app).await;
+}
+
+#[tokio::test]
+async fn a_full_buffer_counts_as_producer_in_the_middle_of_a_record() {
+    let (env, is_full) = (TestEnv::new(&["in", "out"], 1), Arc::new(AtomicBool::new(false)));
+    let builder = StreamsBuilder::like_kafka_streams();
+    builder.stream::<String, i64>("in").to("out");
+    let cluster = Congested(env.cluster.clone(), is_full.clone());
+    let app = running_app(env.app(), &cluster, builder.build().unwrap()).await;
+    is_full.store(true, SeqCst);
+    write(&env, 1);
+    assert_mostly(&app, "producer").await;
+    is_full.store(false, SeqCst);
+    assert_mostly(&app, "input").await;
+    close(app).await;
+}
+
+/// A cluster or a producer whose buffers are full while the flag is set.
+#[derive(Clone)]
+struct Congested<T>(T, Arc<AtomicBool>);
+
+impl ProducerWrapper for Congested<Box<dyn Producer>> {
+    fn inner(&self) -> &dyn Producer {
+        &*self.0
+    }
+    fn inner_mut(&mut self) -> &mut dyn Producer {
+        &mut *self.0
+    }
+    fn send(&mut self, record: &ProducerRecord<'_>) -> cluster::Result<Sent> {
+        match self.1.load(SeqCst) {
+            true => Ok(Sent::Full),
+            false => self.0.send(record),
+        }
+    }
+}
+
+impl Cluster for Congested<MemoryCluster> {
+    fn consumer(&self, config: &ConsumerConfig, waker: Arc<dyn Waker>) -> cluster::Result<Box<dyn Consumer>> {
+        self.0.consumer(config, waker)
+    }
+    fn producer(&self, config: &ProducerConfig, waker: Arc<dyn Waker>) -> cluster::Result<Box<dyn Producer>> {
+        let producer = Congested(self.0.producer(config, waker)?, self.1.clone());
+        Ok(Box::new(Forwarding(producer)))
+    }
+    fn group(&self, client: &str, group: &str, waker: Arc<dyn Waker>) -> cluster::Result<Box<dyn GroupClient>> {
+        self.0.group(client, group, waker)
+    }
+    fn classic_member(
+        &self,
+        client: &str,
+        group: &str,
+        waker: Arc<dyn Waker>,
+    ) -> cluster::Result<Box<dyn ClassicMember>> {
+        self.0.classic_member(client, group, waker)
+    }
+    fn admin(&self, client: &str) -> cluster::Result<Box<dyn Admin>> {
+        self.0.admin(client)
+    }
+    fn group_admin(&self, client: &str) -> cluster::Result<Box<dyn GroupAdmin>> {
+        self.0.group_admin(client)
+    }
 }
