@@ -20,6 +20,7 @@ mod paths;
 mod pipelines;
 mod prerequisites;
 mod progress;
+mod release;
 mod rocksdb;
 mod run;
 mod simulate;
@@ -67,6 +68,8 @@ enum Task {
     Conformance(conformance::Options),
     /// Compare the example `card_features` with the published features of the Fraud Detection Handbook.
     CardFeatures(card_features::Options),
+    /// Set the version, package and check the published crates, and print the commands that upload them.
+    Release(release::Options),
 }
 
 fn main() -> ExitCode {
@@ -83,6 +86,7 @@ fn main() -> ExitCode {
         Task::Topologies(options) => activity::reported("topologies", || topologies::run(&options)),
         Task::Conformance(options) => conformance::run(&options),
         Task::CardFeatures(options) => card_features::run(&options),
+        Task::Release(options) => release::run(&options),
     };
     match done {
         Ok(()) => ExitCode::SUCCESS,
