@@ -9,6 +9,8 @@ use crate::Result;
 pub(crate) struct StagedCommit {
     pub(crate) base: Box<dyn Database>,
     batch: Batch,
+    /// The size of the last batch. Growing to it would copy the rows several times.
+    last_bytes: usize,
 }
 
 #[derive(Default)]
@@ -130,11 +132,17 @@ impl BatchWriter for Batch {
 impl StagedCommit {
     pub(crate) fn new(base: Box<dyn Database>) -> Self {
         let batch = Batch::default();
-        Self { base, batch }
+        Self {
+            base,
+            batch,
+            last_bytes: 0,
+        }
     }
 
     pub(crate) fn stage(&mut self, fill: impl FnOnce(&mut dyn BatchWriter)) {
+        self.batch.bytes.reserve(self.last_bytes + self.last_bytes / 8);
         fill(&mut self.batch);
+        self.last_bytes = self.batch.bytes.len();
         self.batch.sort();
     }
 

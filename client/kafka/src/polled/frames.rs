@@ -49,7 +49,7 @@ impl FramePool {
         self.referenced_bytes.load(Relaxed)
     }
 
-    /// Returns a free buffer that is large enough, or an empty one.
+    /// Returns a buffer that is large enough if the size is pooled, or else an empty one.
     pub(super) fn take_buffer(&self, length: usize) -> BytesMut {
         if !POOLED_SIZES.contains(&length) {
             return BytesMut::new();
@@ -64,7 +64,8 @@ impl FramePool {
             None => {
                 // Every free buffer is too small. Drop them all, to make room in the pool for larger buffers.
                 free.clear();
-                BytesMut::new()
+                // Full responses differ a little in size, and the next should fit too.
+                BytesMut::with_capacity((length + length / 8).min(POOLED_SIZES.end - 1))
             }
         }
     }
