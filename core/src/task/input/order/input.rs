@@ -215,15 +215,17 @@ impl InputOrder {
         }
     }
 
-    fn on_merge_read(&self, buffer: &mut Buffer, end: Option<i64>) {
+    fn on_merge_read(&mut self, buffer: &mut Buffer, end: Option<i64>) {
         buffer.confirm();
         // The checkpoint has changed, even if the offset has not.
         (buffer.end, buffer.recommit) = (end, true);
         self.update_position(buffer);
     }
 
-    pub(super) fn update_position(&self, buffer: &mut Buffer) {
-        if let Self::Merge(merge) = self {
+    pub(super) fn update_position(&mut self, buffer: &mut Buffer) {
+        if let Self::Merge(merge) = self
+            && std::mem::take(&mut merge.has_moved)
+        {
             buffer.position = buffer.position.max(merge.position());
         }
     }

@@ -78,6 +78,8 @@ pub(in crate::task::input) struct Merge {
     /// The number of processed records when the checkpoint was last written to the topic.
     logged_record_count: u64,
     idle_time: Milestone,
+    /// Whether [`position`](Self::position) may have changed since this was last reset. Finding it visits every writer.
+    pub(super) has_moved: bool,
     pub(super) max_fetched_ms: i64,
     /// The highest time of a source record that a marker has revealed, or -1.
     pub(super) announced_ms: i64,
@@ -108,6 +110,7 @@ impl Merge {
             search: None,
             logged_record_count: 0,
             idle_time: Milestone::default(),
+            has_moved: true,
             max_fetched_ms: -1,
             announced_ms: -1,
             unstamped_records: 0,
@@ -243,7 +246,7 @@ impl Merge {
 
     /// Includes the reported promises in the checkpoint.
     fn save_promises(&mut self) {
-        self.current.min_promise = self.min_promise;
+        (self.current.min_promise, self.has_moved) = (self.min_promise, true);
     }
 
     /// Adds a record that was not read from a topic, and gives it the next offset.
@@ -316,6 +319,7 @@ impl Merge {
     }
 
     fn update_bound(&mut self) {
+        self.has_moved = true;
         if !self.is_ready() {
             return;
         }
@@ -365,6 +369,7 @@ impl Merge {
     #[inline]
     pub(super) fn pop(&mut self, offset: i64, bytes: usize) -> io::Result<()> {
         self.current.held -= 1;
+        self.has_moved = true;
         if !self.overdue.is_empty() {
             return self.overdue.pop(bytes);
         }
