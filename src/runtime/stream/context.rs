@@ -61,6 +61,13 @@ pub(crate) struct ThreadContext {
     pub(crate) suspected_losses: RefCell<BTreeMap<TopicPartition, (i64, Error)>>,
 }
 
+impl ThreadContext {
+    /// Returns whether nobody can tell when a record is processed, as long as it is in the same scheduled commit.
+    pub(super) fn only_commits_show(&self) -> bool {
+        self.config.exactly_once() && !self.config.commit_when_idle && !self.topology.plan().is_awaited()
+    }
+}
+
 /// The shared handles of a stream thread. Each component of the thread, such as its `Committer`, keeps a copy.
 #[derive(Clone)]
 pub(super) struct ThreadHandles {

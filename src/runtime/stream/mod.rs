@@ -200,10 +200,15 @@ impl StreamThread {
         if self.rest.is_resting() {
             self.committer.accept_commit_requests(&mut self.tasks);
         }
-        match self.rest.step(&mut self.tasks, now.elapsed) {
-            None if !self.rest.is_gathering() => self.executor.paused_until(&mut self.tasks, now),
-            at => Ok(at),
+        let rests_until = self.rest.step(&mut self.tasks, now.elapsed);
+        if rests_until.is_some() || self.rest.is_gathering() {
+            return Ok(rests_until);
         }
+        let mut until = self.executor.paused_until(&mut self.tasks, now)?;
+        if until > Some(self.committer.next_commit()) && self.tasks.anything_to_commit() {
+            until = Some(self.committer.next_commit());
+        }
+        Ok(until.filter(|at| *at > now.elapsed))
     }
 
     /// Runs one round, and starts a commit if one is due.

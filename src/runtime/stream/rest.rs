@@ -13,6 +13,9 @@ use crate::{cluster::internal::Fetching, runtime::shared::role::SharedRole, task
 const MIN_REST: Duration = Duration::from_millis(5);
 /// Gathering may take this long without an earlier start. The commit is then that much later.
 const USUAL_GATHERING: Duration = Duration::from_millis(5);
+/// After longer gatherings, a thread does not rest for a while: too many records would miss the commit that they could reach.
+const LONG_GATHERING: Duration = Duration::from_millis(25);
+const BACKOFF: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(30));
 /// A commit waits no longer for a slow broker or a burst of records.
 const MAX_GATHERING: Duration = Duration::from_millis(50);
 /// How much longer than planned a rest may wait for a horizon.
@@ -39,6 +42,7 @@ enum Phase {
     /// The gathered records are processed, and no others are fetched.
     Gathered {
         at: Duration,
+        has_committed: bool,
     },
 }
 
@@ -47,6 +51,7 @@ pub(super) struct Rest {
     is_possible: bool,
     phase: Phase,
     not_before: Duration,
+    backoff: Duration,
     last_gathering: Duration,
     /// How long before a commit the rest ends.
     lead: Duration,
@@ -55,10 +60,11 @@ pub(super) struct Rest {
 impl Rest {
     pub(super) fn new(cx: Rc<ThreadContext>) -> Self {
         Self {
-            is_possible: cx.config.exactly_once() && !cx.config.commit_when_idle && !cx.topology.plan().is_awaited(),
+            is_possible: cx.only_commits_show(),
             cx,
             phase: Phase::Continuous,
             not_before: Duration::ZERO,
+            backoff: Duration::ZERO,
             last_gathering: Duration::ZERO,
             lead: Duration::ZERO,
         }
@@ -87,6 +93,17 @@ impl Rest {
             return None;
         }
         let last = next_commit.saturating_sub(self.lead);
+        if matches!(
+            self.phase,
+            Phase::Gathered {
+                has_committed: false,
+                ..
+            }
+        ) && now < next_commit
+            && last < now + MIN_REST
+        {
+            return Some(next_commit.min(wake_at));
+        }
         // Records wait for the horizon that follows their fetch. With a short delay, an earlier gathering lets that horizon
         // come before the commit. The last gathering then reads the partitions up to its end offsets.
         let horizon = &self.cx.updater.horizon;
@@ -150,7 +167,7 @@ impl Rest {
         }
         match self.phase {
             Phase::Processing { since, .. } if now >= since + MAX_GATHERING => {
-                self.adjust_lead(MAX_GATHERING);
+                self.record_gathering(MAX_GATHERING, now);
                 self.end(tasks);
             }
             // A horizon is applied at the end of a round, so even an empty first round can release records.
@@ -159,10 +176,13 @@ impl Rest {
                 return true;
             }
             Phase::Processing { since, .. } => {
-                self.adjust_lead(now.saturating_sub(since));
-                self.phase = Phase::Gathered { at: now };
+                self.record_gathering(now.saturating_sub(since), now);
+                self.phase = Phase::Gathered {
+                    at: now,
+                    has_committed: false,
+                };
             }
-            Phase::Gathered { at } if made_progress && now >= at + MAX_GATHERING => self.end(tasks),
+            Phase::Gathered { at, .. } if made_progress && now >= at + MAX_GATHERING => self.end(tasks),
             _ => {}
         }
         false
@@ -170,19 +190,21 @@ impl Rest {
 
     /// Called during a commit. Returns whether there is nothing to process meanwhile.
     pub(super) fn lasts_through_commit(&mut self, now: Duration) -> bool {
-        let Phase::Gathered { at } = &mut self.phase else {
+        let Phase::Gathered { at, has_committed } = &mut self.phase else {
             return false;
         };
-        *at = now;
+        (*at, *has_committed) = (now, true);
         true
     }
 
     /// A busy thread or a distant broker needs an earlier start. One slow gathering, as in a broker's pause, changes nothing.
-    fn adjust_lead(&mut self, gathering: Duration) {
+    fn record_gathering(&mut self, gathering: Duration, now: Duration) {
         let usual = gathering.min(std::mem::replace(&mut self.last_gathering, gathering));
-        let needed = 2 * usual.saturating_sub(USUAL_GATHERING);
-        // Some rest must remain, or no gathering would ever shorten the lead again.
-        let longest = self.cx.config.effective_commit_interval() * 3 / 4;
-        self.lead = needed.max(self.lead * 3 / 4).min(longest);
+        self.lead = usual.min(LONG_GATHERING).saturating_sub(USUAL_GATHERING);
+        self.backoff = match usual > LONG_GATHERING {
+            true => (2 * self.backoff).clamp(BACKOFF.0, BACKOFF.1),
+            false => Duration::ZERO,
+        };
+        self.not_before = self.not_before.max(now + self.backoff);
     }
 }

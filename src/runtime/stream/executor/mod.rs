@@ -46,6 +46,7 @@ pub(super) struct TaskExecutor {
     /// The task at which the last round ran out of time.
     interrupted_task: Option<TaskId>,
     next_round: Duration,
+    only_commits_show: bool,
     caches: CacheBudget,
     interleaving: Interleaving,
     markers_sent_at: Duration,
@@ -65,6 +66,7 @@ impl TaskExecutor {
             output,
             interrupted_task: None,
             next_round: Duration::ZERO,
+            only_commits_show: cx.only_commits_show(),
             caches: CacheBudget::new(&cx.config, cx.clock.clone()),
             interleaving,
             markers_sent_at: Duration::ZERO,
@@ -235,7 +237,7 @@ impl TaskExecutor {
         add(&self.cx.metrics.records_processed, processed);
         add(&self.cx.metrics.records_dropped, dropped.total());
         recorder.record_round(processed, dropped);
-        let pause = round::pause(tasks, processed);
+        let pause = round::pause(tasks, processed, self.only_commits_show);
         if let Some(at) = finished_at.filter(|_| !pause.is_zero()) {
             self.next_round = at + pause;
         }

@@ -18,6 +18,8 @@ pub(in crate::runtime::stream) const LONGEST_ROUND: Duration = Duration::from_mi
 /// A round fetches for every task, even an idle one. With many tasks, longer rounds and pauses keep that cost small.
 const LENGTH_PER_TASK: Duration = Duration::from_micros(40);
 const PAUSE_PER_TASK: Duration = Duration::from_micros(15);
+/// The same if a pause delays no result. The rounds then take about a tenth of the time.
+const UNSEEN_PAUSE_PER_TASK: Duration = Duration::from_micros(60);
 const MANY_TASKS: usize = 64;
 
 /// Returns the time limit of a round: `usual`, or more if there are many tasks.
@@ -26,11 +28,16 @@ pub(super) fn length(usual: Duration, tasks: usize) -> Duration {
 }
 
 /// Returns the pause after a round. With many tasks and few records, the thread lets more records accumulate.
-pub(super) fn pause(tasks: usize, records: u64) -> Duration {
+pub(super) fn pause(tasks: usize, records: u64, is_unseen: bool) -> Duration {
     if tasks < MANY_TASKS || records >= 2 * tasks as u64 {
         return Duration::ZERO;
     }
-    LONGEST_ROUND.min(PAUSE_PER_TASK.saturating_mul(u32::try_from(tasks).unwrap_or(u32::MAX)))
+    let per_task = if is_unseen {
+        UNSEEN_PAUSE_PER_TASK
+    } else {
+        PAUSE_PER_TASK
+    };
+    LONGEST_ROUND.min(per_task.saturating_mul(u32::try_from(tasks).unwrap_or(u32::MAX)))
 }
 
 pub(super) struct Round<'a> {
