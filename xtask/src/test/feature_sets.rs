@@ -18,7 +18,7 @@ pub(super) const PARTLY_BUILT: [&str; 4] = [
 
 /// The targets of the test build's features that no test needs.
 const BENCHMARKS: &str = "--bench=* --examples --bin=backfill --bin=compare --bin=drill --bin=exact --bin=lists \
-    --bin=ordering --bin=queries";
+    --bin=queries";
 
 /// `test_build` builds the workspace with the features of the tests.
 pub(super) fn check(mut test_build: Command) -> Result {
