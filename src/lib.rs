@@ -110,9 +110,9 @@ pub use streams::{CloseOptions, KafkaStreams, KafkaStreamsBuilder, UncaughtActio
 #[doc(inline)]
 pub use task::partition_of;
 
-#[cfg(feature = "mimalloc")]
+#[cfg(feature = "jemalloc")]
 #[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
 /// Common imports: the DSL and the runtime.
 pub mod prelude {

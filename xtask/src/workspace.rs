@@ -19,14 +19,14 @@ const TEST_FEATURES: [&str; 4] = [
 ];
 
 /// The features that the step `Check` adds to the pure Rust build, because the tests run without them.
-const CHECKED_FEATURES: &str = "millstream/mimalloc,millstream-test-broker/containers,millstream-pipelines/_adapters,\
+const CHECKED_FEATURES: &str = "millstream/jemalloc,millstream-test-broker/containers,millstream-pipelines/_adapters,\
     millstream-connectors/_postgres-tests,millstream-connectors/_rabbitmq-tests";
 
 /// The only feature that cannot be checked without a further system package. Its bindings are generated from headers.
 pub(crate) const KERBEROS: &str = "kerberos";
 
 /// C libraries whose crates include their bindings, by the crates' `links` keys.
-const C_LIBRARIES: [&str; 8] = ["bzip2", "lz4", "mimalloc", "openssl", "rdkafka", "sasl2", "z", "zstd"];
+const C_LIBRARIES: [&str; 8] = ["bzip2", "jemalloc", "lz4", "openssl", "rdkafka", "sasl2", "z", "zstd"];
 
 pub(crate) struct Package {
     pub(crate) name: String,
