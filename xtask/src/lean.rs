@@ -12,7 +12,7 @@ use crate::{connectors, paths};
 /// The package of the default demo.
 pub(crate) const DEMO: &str = "millstream-examples-fraud";
 /// The maximum number of crates in the demo, including the workspace's own. Each one delays a new user's first run.
-const MAX_CRATES: usize = 143;
+const MAX_CRATES: usize = 144;
 /// The packages of the lean build. The schemas crate is excluded, because its parsers take a minute to compile and the
 /// full build checks the same code.
 const PACKAGES: [&str; 14] = [

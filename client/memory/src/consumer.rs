@@ -18,6 +18,7 @@ pub(crate) struct MemoryConsumer {
     isolation: Isolation,
     waker: Arc<dyn Waker>,
     assigned: FxHashMap<TopicPartition, Position>,
+    fetching: Fetching,
 }
 
 struct Position {
@@ -26,6 +27,8 @@ struct Position {
     reached_end: Option<i64>,
     /// The last offset returned as `Fetched::End`. Like librdkafka's PARTITION_EOF, each end offset is reported once.
     reported_end: Option<i64>,
+    /// Whether no read follows until the next `set_fetching`.
+    is_held: bool,
     /// Where the log ended at the last read.
     log_end: Option<i64>,
     high_watermark: Option<i64>,
@@ -48,6 +51,7 @@ impl Position {
             next,
             reached_end: None,
             reported_end: None,
+            is_held: false,
             log_end: None,
             high_watermark: None,
             first_gap: None,
@@ -113,6 +117,7 @@ impl MemoryConsumer {
             isolation,
             waker,
             assigned: FxHashMap::default(),
+            fetching: Fetching::Continuous,
         }
     }
 }
@@ -156,6 +161,11 @@ impl Consumer for MemoryConsumer {
         let Some(position) = self.assigned.get_mut(partition) else {
             return Ok(Fetched::Nothing);
         };
+        if position.is_held {
+            let end = position.unreported_end();
+            position.reported_end = position.reached_end;
+            return Ok(end.map_or(Fetched::Nothing, |position| Fetched::End { position }));
+        }
         let max_records = self
             .cluster
             .network()
@@ -190,6 +200,7 @@ impl Consumer for MemoryConsumer {
         position.next = StartOffset::At(read.position);
         position.log_end = Some(read.end);
         position.reached_end = read.at_end.then_some(read.position);
+        position.is_held = read.at_end && self.fetching != Fetching::Continuous;
         if !read.records.is_empty() {
             return Ok(Fetched::Records(Box::new(read.records)));
         }
@@ -206,9 +217,18 @@ impl Consumer for MemoryConsumer {
         Ok(())
     }
 
-    /// It reads only in `fetch`, so there is nothing to hold.
     fn set_fetching(&mut self, mode: Fetching) -> bool {
-        mode != Fetching::Held || self.assigned.values().all(|position| position.reached_end.is_some())
+        let holds = mode == Fetching::Held;
+        if holds && self.assigned.values().any(|position| position.reached_end.is_none()) {
+            return false;
+        }
+        if std::mem::replace(&mut self.fetching, mode) != mode {
+            (self.assigned.values_mut()).for_each(|position| position.is_held = holds);
+            if !holds {
+                self.waker.wake();
+            }
+        }
+        true
     }
 
     fn end(&self, partition: &TopicPartition) -> Option<i64> {

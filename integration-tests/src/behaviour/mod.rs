@@ -93,6 +93,7 @@ scenarios![
     records::missing_topic_error_names_the_topic,
     records::acknowledged_offsets_are_reported_once,
     records::a_waiting_consumer_is_woken,
+    records::a_held_consumer_delivers_once_it_fetches_again,
     admin::a_topic_is_described_until_it_is_deleted,
     admin::altering_one_topic_config_keeps_the_others,
     admin::a_producer_refreshes_a_partition_count,

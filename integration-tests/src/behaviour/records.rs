@@ -6,7 +6,7 @@ use std::{
 
 use millstream::{
     cluster::{Cluster, ErrorClass, Headers, Isolation, StartOffset, TopicPartition},
-    internal::cluster::{Consumer, Fetched, ProducerRecord, TopicHandle},
+    internal::cluster::{Consumer, Fetched, Fetching, ProducerRecord, TopicHandle},
 };
 
 use super::{
@@ -344,5 +344,21 @@ pub fn a_waiting_consumer_is_woken(cluster: &dyn Cluster, names: &TestNames) -> 
     produce(cluster, &partition, &["a"])?;
     eventually("the wake-up", || Ok((wakes.count() > before).then_some(())))?;
     assert_eq!(texts(&drain(&mut *consumer, &partition)?.0), ["a"]);
+    Ok(())
+}
+
+/// A client may decline to hold its fetches. Either way, the next request for a fetch delivers what was written meanwhile.
+pub fn a_held_consumer_delivers_once_it_fetches_again(cluster: &dyn Cluster, names: &TestNames) -> Outcome {
+    create_topics(cluster, &[(names.topic("t"), 1)])?;
+    let (partition, mut consumer) = (names.partition("t", 0), consumer(cluster, READ)?);
+    consumer.assign(&partition, StartOffset::Earliest)?;
+    assert!(!consumer.set_fetching(Fetching::Held), "the end is still unknown");
+    drain(&mut *consumer, &partition)?;
+    for (mode, value) in [(Fetching::Once, "a"), (Fetching::Continuous, "b")] {
+        consumer.set_fetching(Fetching::Held);
+        produce(cluster, &partition, &[value])?;
+        eventually("a fetch", || Ok(consumer.set_fetching(mode).then_some(())))?;
+        assert_eq!(texts(&drain(&mut *consumer, &partition)?.0), [value]);
+    }
     Ok(())
 }

@@ -62,7 +62,7 @@ pub(crate) struct ThreadContext {
 }
 
 impl ThreadContext {
-    /// Returns whether nobody can tell when a record is processed, as long as it is in the same scheduled commit.
+    /// Returns whether a record may be processed at any time before its scheduled commit, without a visible effect.
     pub(super) fn only_commits_show(&self) -> bool {
         self.config.exactly_once() && !self.config.commit_when_idle && !self.topology.plan().is_awaited()
     }

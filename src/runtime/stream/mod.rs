@@ -219,8 +219,8 @@ impl StreamThread {
         let commits_early = self
             .committer
             .idle_commit_is_due(&self.tasks, &self.executor, now, &mut work);
-        let is_gathering = self.rest.after_round(&mut self.tasks, work.made_progress, at);
-        let is_on_schedule = !is_gathering && at >= self.committer.next_commit();
+        self.rest.after_round(&mut self.tasks, work.made_progress, at);
+        let is_on_schedule = self.rest.is_on_schedule(at, self.committer.next_commit());
         let schedule = (commits_early, is_on_schedule);
         if let Some(deadline) = self
             .executor
@@ -241,7 +241,7 @@ impl StreamThread {
             self.begin_commit(CommitPurpose::Regular, now)?;
             return Ok(Next::Again);
         }
-        if work.made_progress || is_preparing || is_gathering {
+        if work.made_progress || is_preparing || self.rest.is_gathering() {
             return Ok(Next::Again);
         }
         self.committer.log_held_changes(&self.tasks, now)?;
@@ -260,8 +260,8 @@ impl StreamThread {
     /// Runs one round if the commit in flight allows it. `next` says when the commit needs its next step.
     fn work_during_commit(&mut self, next: Next, now: Now) -> Next {
         let Next::WaitUntil(at) = next else { return next };
-        if self.rest.lasts_through_commit(now.elapsed) {
-            return next;
+        if let Some(until) = self.rest.during_commit(&mut self.tasks, now.elapsed) {
+            return Next::WaitUntil(until.min(at));
         }
         match self.overlap_round(now) {
             Ok(RoundOutcome {

@@ -11,8 +11,8 @@ use crate::{cluster::internal::Fetching, runtime::shared::role::SharedRole, task
 
 /// A shorter rest saves nothing.
 const MIN_REST: Duration = Duration::from_millis(5);
-/// Gathering may take this long without an earlier start. The commit is then that much later.
-const USUAL_GATHERING: Duration = Duration::from_millis(5);
+/// The allowance for one request: a horizon's lookup, or the output that is now sent during the commit instead of before it.
+const ROUND_TRIP: Duration = Duration::from_millis(5);
 /// After longer gatherings, a thread does not rest for a while: too many records would miss the commit that they could reach.
 const LONG_GATHERING: Duration = Duration::from_millis(25);
 const BACKOFF: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(30));
@@ -20,7 +20,7 @@ const BACKOFF: (Duration, Duration) = (Duration::from_secs(1), Duration::from_se
 const MAX_GATHERING: Duration = Duration::from_millis(50);
 /// How much longer than planned a rest may wait for a horizon.
 const MAX_HORIZON_WAIT: Duration = Duration::from_millis(20);
-/// Whoever has requested a commit, such as a processor or `until_caught_up`, is likely to request another within this time.
+/// A processor or `until_caught_up` that has requested a commit is likely to request another within this time.
 const AFTER_COMMIT_REQUEST: Duration = Duration::from_secs(5);
 
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -42,7 +42,7 @@ enum Phase {
     /// The gathered records are processed, and no others are fetched.
     Gathered {
         at: Duration,
-        has_committed: bool,
+        commit_began: Option<Duration>,
     },
 }
 
@@ -53,7 +53,7 @@ pub(super) struct Rest {
     not_before: Duration,
     backoff: Duration,
     last_gathering: Duration,
-    /// How long before a commit the rest ends.
+    /// How long before a commit the rest ends, so that gathering does not lengthen the commit interval.
     lead: Duration,
 }
 
@@ -66,7 +66,7 @@ impl Rest {
             not_before: Duration::ZERO,
             backoff: Duration::ZERO,
             last_gathering: Duration::ZERO,
-            lead: Duration::ZERO,
+            lead: ROUND_TRIP,
         }
     }
 
@@ -93,13 +93,8 @@ impl Rest {
             return None;
         }
         let last = next_commit.saturating_sub(self.lead);
-        if matches!(
-            self.phase,
-            Phase::Gathered {
-                has_committed: false,
-                ..
-            }
-        ) && now < next_commit
+        if matches!(self.phase, Phase::Gathered { commit_began: None, .. })
+            && now < next_commit
             && last < now + MIN_REST
         {
             return Some(next_commit.min(wake_at));
@@ -107,7 +102,7 @@ impl Rest {
         // Records wait for the horizon that follows their fetch. With a short delay, an earlier gathering lets that horizon
         // come before the commit. The last gathering then reads the partitions up to its end offsets.
         let horizon = &self.cx.updater.horizon;
-        let delay = horizon.get().short_delay.map(|delay| delay + USUAL_GATHERING);
+        let delay = horizon.get().short_delay.map(|delay| delay + ROUND_TRIP);
         let first = (delay.filter(|delay| *delay < self.cx.config.effective_commit_interval()))
             .map(|delay| last.saturating_sub(delay));
         let awaited_ms = if first.is_some() {
@@ -160,8 +155,17 @@ impl Rest {
         matches!(self.phase, Phase::Processing { .. })
     }
 
-    /// Called after each round. Returns whether the commit must wait for another.
-    pub(super) fn after_round(&mut self, tasks: &mut TaskManager, made_progress: bool, now: Duration) -> bool {
+    /// Returns whether the commit that is scheduled for `next_commit` may begin.
+    pub(super) fn is_on_schedule(&self, now: Duration, next_commit: Duration) -> bool {
+        match self.phase {
+            Phase::Processing { .. } => false,
+            // Nothing more is fetched for this commit, so waiting for its exact time would only delay the results.
+            Phase::Gathered { commit_began: None, .. } => now + self.lead >= next_commit,
+            _ => now >= next_commit,
+        }
+    }
+
+    pub(super) fn after_round(&mut self, tasks: &mut TaskManager, made_progress: bool, now: Duration) {
         if tasks.is_commit_requested() {
             self.not_before = now + AFTER_COMMIT_REQUEST;
         }
@@ -173,34 +177,37 @@ impl Rest {
             // A horizon is applied at the end of a round, so even an empty first round can release records.
             Phase::Processing { since, has_begun } if made_progress || !has_begun => {
                 self.phase = Phase::Processing { since, has_begun: true };
-                return true;
             }
             Phase::Processing { since, .. } => {
                 self.record_gathering(now.saturating_sub(since), now);
                 self.phase = Phase::Gathered {
                     at: now,
-                    has_committed: false,
+                    commit_began: None,
                 };
             }
             Phase::Gathered { at, .. } if made_progress && now >= at + MAX_GATHERING => self.end(tasks),
             _ => {}
         }
-        false
     }
 
-    /// Called during a commit. Returns whether there is nothing to process meanwhile.
-    pub(super) fn lasts_through_commit(&mut self, now: Duration) -> bool {
-        let Phase::Gathered { at, has_committed } = &mut self.phase else {
-            return false;
+    /// Called during a commit. Returns until when there is nothing to process. Once the commit outlasts its interval, the
+    /// thread processes the records of the next one meanwhile.
+    pub(super) fn during_commit(&mut self, tasks: &mut TaskManager, now: Duration) -> Option<Duration> {
+        let Phase::Gathered { at, commit_began } = &mut self.phase else {
+            return None;
         };
-        (*at, *has_committed) = (now, true);
-        true
+        *at = now;
+        let until = (commit_began.get_or_insert(now)).saturating_add(self.cx.config.effective_commit_interval());
+        if now >= until {
+            self.end(tasks);
+        }
+        (now < until).then_some(until)
     }
 
     /// A busy thread or a distant broker needs an earlier start. One slow gathering, as in a broker's pause, changes nothing.
     fn record_gathering(&mut self, gathering: Duration, now: Duration) {
         let usual = gathering.min(std::mem::replace(&mut self.last_gathering, gathering));
-        self.lead = usual.min(LONG_GATHERING).saturating_sub(USUAL_GATHERING);
+        self.lead = usual.min(LONG_GATHERING) + ROUND_TRIP;
         self.backoff = match usual > LONG_GATHERING {
             true => (2 * self.backoff).clamp(BACKOFF.0, BACKOFF.1),
             false => Duration::ZERO,

@@ -194,7 +194,9 @@ mod tests {
         let timeout = Settings::request_timeout_of(&properties, "consumer.")?;
         let consumer = crate::consumer::Settings::from_properties(&properties)?;
         let producer = crate::producer::Settings::from_properties(&properties)?;
-        Ok(format!("{common:?} {timeout:?} {consumer:?} {producer:?}").replace("Gzip", "None"))
+        let text = format!("{common:?} {timeout:?} {consumer:?} {producer:?}").replace("Gzip", "None");
+        // It records that a property was set, even to its default.
+        Ok(text.replace("has_own_waiting: true", "has_own_waiting: false"))
     }
 
     #[test]
