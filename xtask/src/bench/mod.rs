@@ -12,7 +12,7 @@ mod tables;
 use clap::{Args, Subcommand};
 
 use crate::prerequisites::{self, Need};
-use crate::run::{self, Result, built_program, cargo_on_workspace, program_for_comparisons};
+use crate::run::{self, Result, cargo_on_workspace, program_for_comparisons};
 use crate::{test_programs::Build, workspace};
 
 const WITH_KAFKA_STREAMS: &[Need] = &[
@@ -100,10 +100,12 @@ pub(crate) fn run(options: &Options) -> Result {
         Some(Benchmark::Exact(ForwardedArguments { arguments })) => {
             prerequisites::ensure(&[Need::Compiler, Need::Make, Need::Libclang, Need::Java, Need::Maven])?;
             // Both sides are the same program, so link-time optimisation would only slow down the build.
-            run::run(cargo_on_workspace("build").args(["--bin", "exact"]))?;
-            run::run(built_program("exact").args(arguments))
+            run::run(run::program("exact")?.args(arguments))
         }
-        Some(Benchmark::Growth(ForwardedArguments { arguments })) => growth(arguments),
+        Some(Benchmark::Growth(ForwardedArguments { arguments })) => {
+            prerequisites::ensure(&[Need::Compiler, Need::Make, Need::Libclang, Need::Java, Need::Maven])?;
+            run::run(run::program("growth")?.args(arguments))
+        }
         Some(Benchmark::Lists(ForwardedArguments { arguments })) => {
             prerequisites::ensure(&[Need::Compiler, Need::Make, Need::Libclang, Need::Java, Need::Maven])?;
             run::run(program_for_comparisons("lists")?.args(arguments))
@@ -124,16 +126,6 @@ pub(crate) fn run(options: &Options) -> Result {
         Some(Benchmark::Build(options)) => build_time::run(options),
         None => run_criterion(&options.arguments),
     }
-}
-
-/// It measures ratios, so it uses the build of the tests, with the same light optimisation for the client and the jobs.
-fn growth(arguments: &[String]) -> Result {
-    prerequisites::ensure(&[Need::Compiler, Need::Make, Need::Libclang, Need::Java, Need::Maven])?;
-    let mut cargo = workspace::test_build("build", &["millstream-bench"]);
-    for package in ["millstream-kafka", "millstream-bench"] {
-        cargo.arg(format!("--config=profile.dev.package.{package}.opt-level=1"));
-    }
-    run::run(Build::of(cargo.arg("--bin=growth"))?.binary("growth")?.args(arguments))
 }
 
 fn with_kafka_streams(name: &str, suite: Option<&str>, forwarded: &ForwardedArguments) -> Result {
