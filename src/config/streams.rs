@@ -416,7 +416,7 @@ impl StreamsConfig {
         self
     }
 
-    /// Sets how many records a task buffers per partition. Default: 1000.
+    /// Sets how many records a task buffers per partition. A record counts once for each 512 bytes. Default: 1000.
     #[doc(alias = "buffered.records.per.partition")]
     pub fn buffered_records_per_partition(mut self, records: usize) -> Self {
         self.buffered_records = records;

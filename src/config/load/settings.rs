@@ -96,7 +96,7 @@ settings! { |c, v|
         state_memory_bytes [] = "`64MiB`", SIZE => c.memory.state = Some(v.bytes()?);
         /// Uncommitted store writes per thread. Reaching it forces a commit.
         uncommitted_bytes ["statestore.uncommitted.max.bytes"] = "`16MiB`", SIZE => c.memory.uncommitted = Some(v.bytes()?);
-        /// Records that a task buffers per partition.
+        /// Records that a task buffers per partition; fewer if they exceed 512 bytes.
         buffered_records_per_partition ["buffered.records.per.partition"] = "`1000`", NUMBER
             => c.buffered_records = v.number()?;
         /// Changelog records applied per batch during restoration.

@@ -16,6 +16,10 @@ use crate::{
 /// The number of records whose keys are passed to the operators at a time, so that they can prefetch the store rows.
 /// It is large enough to overlap the memory loads of many rows, and small enough for the rows to fit the L1 cache.
 const PREFETCH_RECORDS: usize = 16;
+/// Larger records fill a buffer sooner. They can be decompressed, so the consumer's memory limit does not cover them.
+const USUAL_RECORD_BYTES: usize = 512;
+/// How many records of a batch are measured.
+const SAMPLES: usize = 8;
 
 struct Batch {
     records: Box<dyn RecordBatch>,
@@ -49,6 +53,8 @@ pub(crate) struct Buffer {
     pub(super) by_pattern: bool,
     batches: VecDeque<Batch>,
     len: usize,
+    /// The mean size of a key and its value in the latest batch.
+    record_bytes: usize,
     /// The number of records fetched, excluding discarded ones.
     pub(super) fetched_count: u64,
     pub(super) head: Head,
@@ -77,6 +83,7 @@ impl Buffer {
             by_pattern: false,
             batches: VecDeque::new(),
             len: 0,
+            record_bytes: 0,
             fetched_count: 0,
             head: Head::Unknown,
             partition_time: -1,
@@ -111,6 +118,11 @@ impl Buffer {
         self.len
     }
 
+    /// Returns whether it holds `limit` records, or as many bytes as that number of usual ones.
+    pub(super) fn is_full(&self, limit: usize) -> bool {
+        self.len.saturating_mul(self.record_bytes.max(USUAL_RECORD_BYTES)) / USUAL_RECORD_BYTES >= limit
+    }
+
     pub(crate) fn is_empty(&self) -> bool {
         self.len == 0
     }
@@ -134,6 +146,15 @@ impl Buffer {
         self.confirm();
         let count = records.len();
         if count > 0 {
+            let samples = (0..count).step_by(count.div_ceil(SAMPLES)).map(|n| records.get(n));
+            let sizes = samples.map(|record| {
+                [record.key, record.value]
+                    .iter()
+                    .flatten()
+                    .map(|part| part.len())
+                    .sum::<usize>()
+            });
+            self.record_bytes = sizes.clone().sum::<usize>() / sizes.len();
             self.end = None;
             self.len += count;
             self.fetched_count += count as u64;
@@ -247,5 +268,26 @@ impl Buffer {
         (Error::new(ErrorKind::State, message).task(self.task.clone()))
             .advised("make state_dir writable and give it room for the records that wait for the slowest writer")
             .caused_by(error)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::task::test_batch::{TestBatch, TestRecord};
+
+    #[test]
+    fn large_records_fill_a_buffer_by_their_bytes() {
+        for (bytes, expected) in [(10, 1_000), (500, 1_000), (10_000, 60), (1 << 20, 20)] {
+            let mut buffer = Buffer::new("0_0".into(), TopicPartition::new("in", 0), SourceIndex(0));
+            let record = |_| TestRecord {
+                value: Some(vec![0; bytes]),
+                ..TestRecord::default()
+            };
+            while !buffer.is_full(1_000) {
+                buffer.add(Box::new(TestBatch((0..20).map(record).collect())));
+            }
+            assert_eq!(buffer.len(), expected);
+        }
     }
 }

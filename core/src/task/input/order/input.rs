@@ -179,7 +179,7 @@ impl InputOrder {
 
     pub(crate) fn has_room(&self, buffer: &Buffer, limit: usize) -> bool {
         match self {
-            Self::Unordered => buffer.len() < limit,
+            Self::Unordered => !buffer.is_full(limit),
             Self::Source(source) => source.has_room(buffer, limit),
             // A blocked merge keeps fetching beyond the limit. It waits for an upstream task to report progress, and
             // that report is a later record of the same partition.

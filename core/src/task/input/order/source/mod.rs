@@ -259,7 +259,7 @@ impl OrderedSource {
         !self.watermark.is_sealed()
             && !self.feed.part().is_waiting()
             && (self.scan.is_on()
-                || (buffer.len() < limit && !(self.watermark.rules().has_written_by && holds_enough())))
+                || !(buffer.is_full(limit) || (self.watermark.rules().has_written_by && holds_enough())))
     }
 
     /// Fetches for an input that reads a journal, and switches between that and the source. Returns whether it has made progress.

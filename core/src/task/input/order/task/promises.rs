@@ -88,7 +88,7 @@ impl TaskOrder {
             };
             if awaits_horizon {
                 for n in &lane.inputs {
-                    let is_full = inputs[*n].buffer.len() >= buffer;
+                    let is_full = inputs[*n].buffer.is_full(buffer);
                     if let Some(source) = inputs[*n].order.source_mut().filter(|_| is_full) {
                         source.start_scan(horizon);
                     }
