@@ -1,6 +1,6 @@
 //! Collects the nodes, stores and topics of a topology, and validates the rules that span them.
 use std::{
-    collections::{HashMap, HashSet},
+    collections::{BTreeSet, HashMap, HashSet},
     sync::Arc,
 };
 
@@ -53,6 +53,7 @@ pub(crate) struct TopologyWriter {
     pub(crate) nodes: Nodes,
     pub(crate) by_name: HashMap<Arc<str>, usize>,
     pub(crate) stores: Vec<StoreBuilder>,
+    pub(super) store_positions: HashMap<Arc<str>, usize>,
     pub(crate) hazards: Vec<super::Hazard>,
     pub(crate) accepted: Vec<super::Risk>,
     pub(crate) global_stores: Vec<StoreBuilder>,
@@ -298,11 +299,23 @@ impl TopologyWriter {
                 self.violation(&name, format!("store name: {problem}"));
             }
             self.record_site(&store.spec.name);
+            self.store_positions.insert(store.spec.name.clone(), self.stores.len());
             self.stores.push(store);
         }
         for processor in processors {
             self.connect(processor, &name);
         }
+    }
+
+    /// Returns the store of this name, unless it is global.
+    pub(super) fn store(&self, name: &str) -> Option<&StoreBuilder> {
+        self.stores.get(*self.store_positions.get(name)?)
+    }
+
+    /// Returns the stores that a node uses, in the order in which they were added, without the global ones.
+    pub(super) fn stores_of(&self, node: &Node) -> impl Iterator<Item = &StoreBuilder> {
+        let positions = node.stores.iter().filter_map(|name| self.store_positions.get(name));
+        BTreeSet::from_iter(positions).into_iter().map(|at| &self.stores[*at])
     }
     fn apply_default_backend(&self, store: &mut StoreBuilder) {
         if store.default_backend {
@@ -323,7 +336,7 @@ impl TopologyWriter {
             );
             return;
         }
-        if !self.stores.iter().any(|s| s.spec.name == *store) {
+        if self.store(store).is_none() {
             self.violation(processor, format!("there is no store {store}: add it first"));
             return;
         }

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use millstream_state::StoreKind;
 
 use crate::topology::{
-    Nodes, StoreBuilder,
+    StoreBuilder, TopologyWriter,
     node::{async_settings, dependents, owned_stores, reachable, store_owner, store_users},
 };
 
@@ -23,7 +23,8 @@ millstream_record::opaque_debug!(ChangelogOrder);
 
 impl ChangelogOrder {
     /// Returns `None` if the store's changes can be logged immediately.
-    pub(super) fn of(store: &StoreBuilder, nodes: &Nodes, stores: &[StoreBuilder]) -> Option<Self> {
+    pub(super) fn of(store: &StoreBuilder, topology: &TopologyWriter) -> Option<Self> {
+        let nodes = &topology.nodes;
         let mut users = store_users(nodes, &store.spec.name);
         // Scores are logged like timers, because only the expiry of its score removes a value from a list.
         let (writer, has_timers) = (users.next()?, store.timer_keys.is_some() || store.has_scores);
@@ -34,7 +35,7 @@ impl ChangelogOrder {
             // fired timer therefore stays in its changelog until the state that it changed is logged.
             rank: 3 * writer + usize::from(!has_timers),
             has_timers,
-            affected_stores: find_affected_stores(&store.spec.name, nodes, stores),
+            affected_stores: find_affected_stores(&store.spec.name, topology),
         })
     }
 
@@ -57,11 +58,11 @@ impl ChangelogOrder {
     }
 }
 
-fn find_affected_stores(store: &Arc<str>, nodes: &Nodes, stores: &[StoreBuilder]) -> Option<Vec<Arc<str>>> {
-    let mut affected = Vec::new();
+fn find_affected_stores(store: &Arc<str>, writer: &TopologyWriter) -> Option<Vec<Arc<str>>> {
+    let (nodes, mut affected) = (&writer.nodes, Vec::new());
     for n in reachable(store_owner(nodes, store)?, |n| dependents(nodes, n)) {
         let is_async = async_settings(&nodes[n]).is_some();
-        for other in owned_stores(nodes, n).filter_map(|name| stores.iter().find(|other| other.spec.name == *name)) {
+        for other in owned_stores(nodes, n).filter_map(|name| writer.store(name)) {
             if is_async || other.timer_keys.is_some() || other.has_scores || other.spec.kind == StoreKind::Suppress {
                 return None;
             }

@@ -72,8 +72,7 @@ impl StoreBuilder {
 impl TopologyWriter {
     /// Whether the node uses a store with timers or an event-time TTL.
     pub(crate) fn has_deadlines(&self, node: &Node) -> bool {
-        let mut own = self.stores.iter().filter(|store| node.uses(store));
-        own.any(StoreBuilder::has_event_time_deadlines)
+        self.stores_of(node).any(StoreBuilder::has_event_time_deadlines)
     }
 
     /// Checks the stores with a TTL, and gives them and the timer stores an index.

@@ -115,8 +115,7 @@ impl Analysis {
         if writer.event_time != EventTime::default() {
             clocks::extend_retention(nodes, &clocks, subtopologies, writer.event_time.exact);
         }
-        let order_of =
-            |store: &StoreBuilder| Some((store.spec.name.clone(), ChangelogOrder::of(store, nodes, stores)?));
+        let order_of = |store: &StoreBuilder| Some((store.spec.name.clone(), ChangelogOrder::of(store, writer)?));
         let repartition_topic = |node: &Node| match node.source_topics().last()? {
             TopicRef::Internal(topic) => Some((node.name.clone(), topic.clone())),
             _ => None,

@@ -10,7 +10,7 @@ use crate::{
     engine::disorder::OrderNeed,
     topology::{
         Builder, Risk, StoreBuilder, TopicKind, TopicRef, TopologyWriter, Violation, ViolationKind,
-        node::{Node, children, dependents, reachable, reachable_from, store_owner, timing},
+        node::{Node, children, dependents, reachable, reachable_from, store_owner, timing, with_reachable},
         operator::{Order, Output, Requests, Span, Updates},
     },
     window::whole_millis,
@@ -166,17 +166,16 @@ fn restores_order(node: &Node) -> bool {
 fn passes_disorder_on(writer: &TopologyWriter, index: usize, reached: &BTreeSet<usize>) -> bool {
     let nodes = &writer.nodes;
     let is_owned = |store: &&StoreBuilder| store_owner(nodes, &store.spec.name) == Some(index);
-    let Some(store) = writer.stores.iter().find(is_owned) else {
+    let Some(store) = writer.stores_of(&nodes[index]).find(is_owned) else {
         return false;
     };
-    let is_versioned = matches!(store.spec.kind, StoreKind::Versioned { .. });
-    let has_clock = |stream| {
-        reachable_from(nodes, stream)
-            .iter()
-            .any(|n| timing(&nodes[*n]).is_some())
-    };
-    let mut downstream = reachable_from(nodes, index).into_iter().filter(|n| reached.contains(n));
-    downstream.any(|n| nodes[n].operator.output == Output::Stream && (is_versioned || has_clock(n)))
+    let is_stream = |n: &usize| reached.contains(n) && nodes[*n].operator.output == Output::Stream;
+    let streams = Vec::from_iter(reachable_from(nodes, index).into_iter().filter(is_stream));
+    if matches!(store.spec.kind, StoreKind::Versioned { .. }) {
+        return !streams.is_empty();
+    }
+    let next = Vec::from_iter(streams.into_iter().flat_map(|n| children(nodes, n)));
+    (with_reachable(next, |n| children(nodes, n)).iter()).any(|n| timing(&nodes[*n]).is_some())
 }
 
 /// Whether the node is a table or an aggregation whose results can depend on the order within a key.
@@ -185,7 +184,7 @@ fn may_depend_on_order(writer: &TopologyWriter, index: usize) -> bool {
     if node.operator.order != Order::Key {
         return false;
     }
-    match writer.stores.iter().find(|store| node.uses(store)) {
+    match writer.stores_of(node).next() {
         // A versioned table puts its rows in order itself, but not the calls of a function.
         Some(store) => {
             !matches!(store.spec.kind, StoreKind::Versioned { .. }) || node.operator.updates == Updates::Every
@@ -214,8 +213,7 @@ fn tolerance_ms(writer: &TopologyWriter, node: &Node, reached: &BTreeSet<usize>)
         return writer.has_deadlines(node).then_some(0);
     }
     // A join finds the row at a record's time in the history of a versioned table. Only the table's own rows must not be late.
-    let stores = writer.stores.iter().filter(|store| node.uses(store));
-    let history_ms = stores.map(|store| match store.spec.kind {
+    let history_ms = writer.stores_of(node).map(|store| match store.spec.kind {
         StoreKind::Versioned {
             history_retention_ms, ..
         } if !is_reached(&store.spec.name) => history_retention_ms,

@@ -411,13 +411,11 @@ fn lane_labels(sources: &[Source<'_>], feeds: &[(usize, usize)], conflicts: &mut
             .iter()
             .map(|label| if *label == labels[b] { labels[a] } else { *label })
             .collect();
-        let fed_by = |lane| {
-            feeds
-                .iter()
-                .filter(|(from, _)| merged_labels[*from] == lane)
-                .map(|(_, to)| merged_labels[*to])
-                .collect()
-        };
+        let mut fed = vec![Vec::new(); sources.len()];
+        for (from, to) in feeds {
+            fed[merged_labels[*from]].push(merged_labels[*to]);
+        }
+        let fed_by = |lane: usize| fed[lane].clone();
         if !reachable(merged_labels[a], fed_by).contains(&merged_labels[a]) {
             labels = merged_labels;
         } else if let Some(store) = sources[a].shared_store(&sources[b])

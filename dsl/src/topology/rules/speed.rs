@@ -118,7 +118,7 @@ fn is_order_sensitive(plan: &Plan<'_>, index: usize) -> bool {
     let observes_order = node.operator.order == Order::Input;
     // No record can be late for a window that never closes.
     let has_clock = timing(node).is_some_and(|timing| timing.span != Span::UnlimitedWindows);
-    let mut stores = plan.writer.stores.iter().filter(|store| node.uses(store));
+    let mut stores = plan.writer.stores_of(node);
     stores.any(|store| match store.spec.kind {
         // A suppression buffer only delays the updates of a table.
         StoreKind::Suppress => false,
