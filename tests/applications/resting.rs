@@ -1,4 +1,4 @@
-//! Tests in simulated time that a thread that has caught up works once for each commit, and that no result is later for it.
+//! Tests in simulated time that a thread that has caught up works once for each commit, and that its results are no later.
 
 use std::sync::{
     Arc,

@@ -132,7 +132,7 @@ async fn a_full_async_operator_counts_as_calls() {
 }
 
 #[tokio::test]
-async fn a_commit_in_flight_counts_only_once_it_stops_processing() {
+async fn a_slow_commit_counts_as_producer_unless_the_thread_processes_meanwhile() {
     let (env, gate) = (TestEnv::new(&["in", "out"], 1), Arc::new(EndTxnGate::default()));
     let (builder, function) = (
         StreamsBuilder::like_kafka_streams(),
@@ -149,12 +149,11 @@ async fn a_commit_in_flight_counts_only_once_it_stops_processing() {
     gate.arm();
     write(&env, 1);
     let mut commit = gate.request().await;
-    assert_mostly(&app, "input").await;
+    assert_mostly(&app, "producer").await;
     let held = function.write().await;
     write(&env, 140);
     assert_mostly(&app, "processing").await;
     drop(held);
-    // The held output reaches `uncommitted_bytes`.
     assert_mostly(&app, "producer").await;
     assert_eq!(app.metrics().commits, 0);
     commit.arrive().unwrap();

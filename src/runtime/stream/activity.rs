@@ -9,6 +9,9 @@ use crate::{
     task::{Blocked, Task},
 };
 
+/// After this time, a quota or a stalled broker holds back the results, even if all input is processed.
+const SLOW_COMMIT: Duration = Duration::from_secs(1);
+
 impl StreamThread {
     /// Returns what the thread is busy with when a step begins.
     pub(super) fn activity(&self) -> Activity {
@@ -23,9 +26,10 @@ impl StreamThread {
         if !matches!(next, Some(Next::WaitUntil(_))) {
             return self.activity();
         }
-        // A commit in flight is a reason to wait only if the thread could not process a record that arrived now.
+        // A commit in flight is a reason to wait only if it is slow, or the thread could not process a record that arrived now.
         let committer = &self.committer;
-        if !(committer.is_idle() || (committer.is_in_flight() && committer.may_overlap(&self.tasks))) {
+        let is_usual = || committer.is_in_flight() && now < committer.began_at() + SLOW_COMMIT;
+        if !(committer.is_idle() || (is_usual() && committer.may_overlap(&self.tasks))) {
             return Activity::Producer;
         }
         if self.cx.stop.is_paused() || self.shutdown.is_leaving() || self.link.shared.is_unconfirmed() {

@@ -226,7 +226,7 @@ impl StreamThread {
             .executor
             .send_due_markers(&mut self.tasks, now, schedule, &mut work)?
         {
-            self.committer.commit_by(deadline);
+            self.committer.commit_by(deadline.saturating_sub(self.rest.delay(at)));
         }
         self.committer.count_awaited_markers(&mut work);
         self.report(now);

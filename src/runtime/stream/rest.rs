@@ -50,6 +50,7 @@ pub(super) struct Rest {
     cx: Rc<ThreadContext>,
     is_possible: bool,
     phase: Phase,
+    began_at: Duration,
     not_before: Duration,
     backoff: Duration,
     last_gathering: Duration,
@@ -63,6 +64,7 @@ impl Rest {
             is_possible: cx.only_commits_show(),
             cx,
             phase: Phase::Continuous,
+            began_at: Duration::ZERO,
             not_before: Duration::ZERO,
             backoff: Duration::ZERO,
             last_gathering: Duration::ZERO,
@@ -114,7 +116,7 @@ impl Rest {
         let until = (ends.find(|at| *at >= now + MIN_REST))
             .filter(|_| now >= self.not_before && self.is_steady(tasks) && tasks.set_fetching(Fetching::Held));
         match until {
-            Some(until) => self.phase = Phase::Resting { until, awaited_ms },
+            Some(until) => (self.phase, self.began_at) = (Phase::Resting { until, awaited_ms }, now),
             None => self.end(tasks),
         }
         until
@@ -145,6 +147,14 @@ impl Rest {
             self.phase = Phase::Processing { since, has_begun };
         }
         None
+    }
+
+    /// Returns how much earlier the thread could have seen its latest records without a rest.
+    pub(super) fn delay(&self, now: Duration) -> Duration {
+        match self.phase {
+            Phase::Continuous => Duration::ZERO,
+            _ => now.saturating_sub(self.began_at),
+        }
     }
 
     pub(super) fn is_resting(&self) -> bool {

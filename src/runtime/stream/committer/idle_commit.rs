@@ -52,6 +52,11 @@ impl IdleCommit {
 }
 
 impl Committer {
+    /// Returns when the latest commit began.
+    pub(in crate::runtime::stream) fn began_at(&self) -> Duration {
+        self.idle_commit.began_at
+    }
+
     /// Makes the next idle commit wait until the thread has fetched the records that the last commit wrote to its own
     /// repartition topics. Otherwise these records would miss the next commit. The wait costs little, because the
     /// transaction coordinator rejects the next commit anyway until the records are visible.
