@@ -22,13 +22,7 @@ pub struct Broker {
 impl Broker {
     /// Starts a broker that assigns tasks quickly.
     pub fn start() -> Result<Self, BoxError> {
-        let config = ServerConfig::new(1)
-            .for_measuring()
-            // Delay the first assignment, so that an application can be paused before it receives tasks.
-            .property("group.streams.initial.rebalance.delay.ms", 200)
-            .property("group.streams.assignment.interval.ms", 0)
-            .property("group.streams.min.heartbeat.interval.ms", 300)
-            .property("group.streams.heartbeat.interval.ms", 300);
+        let config = with_quick_assignment(1);
         let heap = BROKER_HEAP.into_iter().map(str::to_owned);
         let server = JvmCluster::start(&heap.fold(config, ServerConfig::jvm_option))?;
         Ok(Self {
@@ -55,6 +49,17 @@ impl Broker {
         create_topic(self.cluster.admin("bench")?.as_mut(), &name, partitions, settings)?;
         Ok(name)
     }
+}
+
+/// Returns the settings of brokers for measuring, which assign tasks quickly.
+pub fn with_quick_assignment(brokers: usize) -> ServerConfig {
+    ServerConfig::new(brokers)
+        .for_measuring()
+        // Delay the first assignment, so that an application can be paused before it receives tasks.
+        .property("group.streams.initial.rebalance.delay.ms", 200)
+        .property("group.streams.assignment.interval.ms", 0)
+        .property("group.streams.min.heartbeat.interval.ms", 300)
+        .property("group.streams.heartbeat.interval.ms", 300)
 }
 
 /// Creates a topic, and waits until the broker lists it.

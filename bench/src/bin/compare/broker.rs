@@ -12,7 +12,7 @@ use millstream::{
     internal::cluster::{GroupClient, GroupRequest, GroupResponse, Waker},
     prelude::*,
 };
-use millstream_bench::broker::create_topic;
+use millstream_bench::broker::{create_topic, with_quick_assignment};
 use millstream_test_broker::{JvmCluster, ServerConfig, free_ports};
 
 use crate::{
@@ -69,15 +69,9 @@ impl Broker {
     ) -> Result<Self, BoxError> {
         let relayed = free_ports(1)?[0];
         let relay = Relay::start(relayed)?;
-        let mut config = ServerConfig::new(brokers)
-            .for_measuring()
+        let mut config = with_quick_assignment(brokers)
             // Keep the JIT compiler threads alive, because the CPU time of a thread cannot be read after it exits.
             .jvm_option("-XX:-UseDynamicNumberOfCompilerThreads".to_owned())
-            // Delay the first assignment, so that Millstream can be paused before it receives tasks.
-            .property("group.streams.initial.rebalance.delay.ms", 200)
-            .property("group.streams.assignment.interval.ms", 0)
-            .property("group.streams.min.heartbeat.interval.ms", 300)
-            .property("group.streams.heartbeat.interval.ms", 300)
             // Prevent compaction, because `topic_bytes_of` uses the log size as the number of bytes written.
             .property("log.cleaner.min.compaction.lag.ms", 240 * HOUR)
             .property("log.segment.delete.delay.ms", 100)

@@ -7,17 +7,10 @@
 //! | `resume` | processing has resumed |
 //! | `finish` | all work is done, including work that the consumer lag does not show, and processing is paused again |
 //! | `stop` | the job is closed |
-use std::{
-    fmt,
-    io::{BufRead, BufReader, Write},
-    path::PathBuf,
-    process::{Child, Command, Stdio},
-    sync::mpsc::{self, Receiver, RecvTimeoutError},
-    time::Duration,
-};
+use std::{fmt, path::PathBuf, process::Command, time::Duration};
 
 use clap::ValueEnum;
-use millstream_bench::BoxError;
+use millstream_bench::{BoxError, process};
 use serde::{Deserialize, Serialize};
 
 use crate::{instance, options::Options};
@@ -104,8 +97,7 @@ pub(crate) struct Job {
 
 /// An engine that runs as a child process. Dropping it kills the process.
 pub(crate) struct Process {
-    child: Child,
-    replies: Receiver<String>,
+    child: process::Process,
     /// Whether the reply to the last command is pending.
     is_busy: bool,
 }
@@ -120,28 +112,19 @@ impl Process {
             Engine::KafkaStreamsTransactional => (launcher.into(), &["streams", "transactional"]),
         };
         let preload = options.preload.as_deref().filter(|_| engine == Engine::Millstream);
-        let mut child = Command::new(&program)
+        let mut command = Command::new(&program);
+        command
             .args(arguments)
             .envs(preload.map(|library| ("LD_PRELOAD", library)))
             .envs(options.java_options.map(|flags| ("JAVA_OPTS", flags)))
-            .envs(options.memory_mib.map(|mib| (instance::MEMORY, format!("{mib}MiB"))))
-            .stdin(Stdio::piped())
-            .stdout(Stdio::piped())
-            .spawn()
-            .map_err(|e| {
-                format!(
-                    "cannot start {}: {e}; run in the repository, or set --launcher",
-                    program.display()
-                )
-            })?;
-        let lines = BufReader::new(child.stdout.take().ok_or("no standard output")?).lines();
-        let (sender, replies) = mpsc::channel();
-        std::thread::spawn(move || lines.map_while(Result::ok).try_for_each(|line| sender.send(line)));
-        let mut process = Self {
-            child,
-            replies,
-            is_busy: true,
-        };
+            .envs(options.memory_mib.map(|mib| (instance::MEMORY, format!("{mib}MiB"))));
+        let child = process::Process::spawn(&mut command).map_err(|e| {
+            format!(
+                "cannot start {}: {e}; run in the repository, or set --launcher",
+                program.display()
+            )
+        })?;
+        let mut process = Self { child, is_busy: true };
         process.read_reply(LAUNCH_TIMEOUT)?.ok_or("the engine did not start")?;
         // If an `LD_PRELOAD` library is missing, the dynamic loader only warns.
         if let Some(library) = preload
@@ -157,25 +140,20 @@ impl Process {
     }
 
     pub(crate) fn kill(&mut self) {
-        self.child.kill().and_then(|()| self.child.wait()).ok();
+        self.child.kill();
     }
 
     pub(crate) fn send(&mut self, command: &str) -> Result<(), BoxError> {
         if std::mem::replace(&mut self.is_busy, true) {
             return Err("the engine hangs".into());
         }
-        Ok(writeln!(
-            self.child.stdin.as_mut().ok_or("no standard input")?,
-            "{command}"
-        )?)
+        self.child.send(command)
     }
 
     /// Waits for a reply. An engine may also report an error without a command.
     pub(crate) fn read_reply(&mut self, timeout: Duration) -> Result<Option<String>, BoxError> {
-        let line = match self.replies.recv_timeout(timeout) {
-            Ok(line) => line,
-            Err(RecvTimeoutError::Timeout) => return Ok(None),
-            Err(RecvTimeoutError::Disconnected) => return Err("the engine has exited".into()),
+        let Some(line) = self.child.reply(timeout)? else {
+            return Ok(None);
         };
         self.is_busy = false;
         match line.strip_prefix("ok") {
@@ -188,11 +166,5 @@ impl Process {
         self.send(command)?;
         self.read_reply(timeout)?
             .ok_or_else(|| format!("no reply to `{command:.20}` in {timeout:?}").into())
-    }
-}
-
-impl Drop for Process {
-    fn drop(&mut self) {
-        self.kill();
     }
 }
