@@ -1,6 +1,6 @@
 //! The nodes of a topology, indexed by the stores, clocks and topics that connect them.
 use std::{
-    collections::BTreeMap,
+    collections::HashMap,
     ops::{Deref, DerefMut},
     sync::Arc,
 };
@@ -20,7 +20,7 @@ pub(crate) struct Nodes {
 
 /// The nodes for each name, in topology order.
 #[derive(Clone, Default)]
-pub(super) struct Index(BTreeMap<Arc<str>, Vec<usize>>);
+pub(super) struct Index(HashMap<Arc<str>, Vec<usize>>);
 
 impl Index {
     pub(super) fn get(&self, name: &str) -> &[usize] {
