@@ -40,7 +40,7 @@ fn counts(files: &[File]) -> [(&'static str, Option<usize>, usize); 6] {
             Some(scattered_types(files)),
             32,
         ),
-        ("fields of `TopologyWriter`", writer, 36),
+        ("fields of `TopologyWriter`", writer, 37),
         ("fields of `TaskContext`", context, 38),
     ]
 }
