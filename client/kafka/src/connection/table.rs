@@ -194,9 +194,7 @@ mod tests {
         let timeout = Settings::request_timeout_of(&properties, "consumer.")?;
         let consumer = crate::consumer::Settings::from_properties(&properties)?;
         let producer = crate::producer::Settings::from_properties(&properties)?;
-        let text = format!("{common:?} {timeout:?} {consumer:?} {producer:?}").replace("Gzip", "None");
-        // It records that a property was set, even to its default.
-        Ok(text.replace("has_own_waiting: true", "has_own_waiting: false"))
+        Ok(format!("{common:?} {timeout:?} {consumer:?} {producer:?}").replace("Gzip", "None"))
     }
 
     #[test]
@@ -213,7 +211,11 @@ mod tests {
                 Native(prefixes, default, _) => {
                     assert!(is_read("") && prefixes.iter().all(|prefix| is_read(prefix)), "{name}");
                     if default.starts_with('`') {
-                        assert_eq!(settings_with(name, default.trim_matches('`')).ok(), unset, "{name}");
+                        // Even their defaults tell the consumer not to hold its fetches.
+                        let waits = ["fetch.max.wait.ms", "fetch.wait.max.ms", "fetch.min.bytes"].contains(&name);
+                        let flag = format!("has_own_waiting: {waits}");
+                        let expected = unset.as_ref().map(|text| text.replace("has_own_waiting: false", &flag));
+                        assert_eq!(settings_with(name, default.trim_matches('`')).ok(), expected, "{name}");
                     }
                 }
                 // A prefixed security setting would not apply to every connection.
