@@ -162,6 +162,7 @@ fn judge(job: &Job, size: i64, mut run: impl FnMut(i64) -> Result<Cost, BoxError
         (String::new(), true)
     } else {
         // A record costs more once the state outgrows the caches. That is one step, which a third size tells from a curve.
+        // Both exceed the limit.
         let further = run(10 * FURTHER * size)?.cpu_s / large.cpu_s;
         let is_linear = further <= FURTHER as f64 * MAX_RATIO / 10.0;
         let name = if is_linear {
@@ -169,7 +170,7 @@ fn judge(job: &Job, size: i64, mut run: impl FnMut(i64) -> Result<Cost, BoxError
         } else {
             "**too slow**"
         };
-        (format!("{name}; {further:.1} at three times that"), is_linear)
+        (format!("{name}; {further:.1} at three times that"), false)
     };
     let cells = format!(
         "{:.2} | {:.2} | {ratio:.1} | {:.0} | {:.0} | {verdict}",
