@@ -11,6 +11,8 @@ pub(crate) mod held;
 pub(crate) mod saved;
 pub(crate) mod schedule;
 pub(crate) mod stamp;
+#[cfg(test)]
+mod tests;
 
 use std::{
     cell::{Cell, RefCell},
@@ -25,6 +27,8 @@ use super::{
 
 /// The time limit for emitting due results while one record is processed. The time hook emits the remaining results.
 const INLINE_EMIT_BUDGET_MS: u64 = 200;
+/// The same limit in a replay, whose results must not depend on its speed. It can commit once the record is done.
+const INLINE_EMIT_BUDGET_ROWS: u32 = 4_096;
 
 /// Called after each emitted result. If it returns false, the remaining results wait for the next call.
 pub(crate) type HasTime<'a> = &'a mut dyn FnMut() -> bool;
@@ -269,12 +273,14 @@ pub(crate) struct TaskTime {
 }
 
 impl TaskContext {
-    /// Returns a `has_time` function that limits an emission caused by a record to `INLINE_EMIT_BUDGET_MS`.
+    /// Returns a `has_time` function that limits an emission caused by a record.
     pub(crate) fn inline_budget(&self) -> impl FnMut() -> bool + '_ {
-        let mut start = None;
+        let (mut start, mut rows) = (None, 0);
         move || {
             let now = self.timer.now_ms();
-            if now.saturating_sub(*start.get_or_insert(now)) > INLINE_EMIT_BUDGET_MS {
+            rows += u32::from(self.replay_start_ms.get().is_some());
+            if now.saturating_sub(*start.get_or_insert(now)) > INLINE_EMIT_BUDGET_MS || rows >= INLINE_EMIT_BUDGET_ROWS
+            {
                 self.time.interrupted.set(true);
             }
             !self.time.interrupted.get()
