@@ -207,10 +207,10 @@ async fn two_hundred_final_windows_on_one_source_run_and_restart() {
 }
 
 #[tokio::test]
-async fn start_up_rejects_a_topology_whose_offset_metadata_can_never_fit() {
+async fn start_up_rejects_a_topology_whose_offset_metadata_would_not_fit() {
     let mut env = TestEnv::new(&["in", "out"], 1);
     env.deadline += minutes(2);
-    let topology = many_windows(&StreamsBuilder::exact(), 400);
+    let topology = many_windows(&StreamsBuilder::exact(), 260);
     let started = env.app().start_on(env.cluster.clone(), topology).await;
     let error = started.err().unwrap().to_string();
     assert!(error.contains("offset.metadata.max.bytes is 4096"), "{error}");

@@ -1,4 +1,4 @@
-//! Rejects a topology whose tasks could never commit, because their offset metadata exceeds the brokers' limit.
+//! Rejects a topology whose tasks could not commit, because their offset metadata exceeds the brokers' limit.
 
 use super::{Context, Plan};
 use crate::{
@@ -12,14 +12,14 @@ const UNCHECKED_LENGTH: usize = 1_024;
 
 pub(super) fn check(cx: Context<'_>, plan: &mut Plan) -> Known {
     for subtopology in cx.topology.subtopologies() {
-        let length = CommittedMetadata::least_length(cx.topology.plan().committed_entries(subtopology));
+        let length = CommittedMetadata::expected_length(cx.topology.plan().committed_entries(subtopology));
         if length <= UNCHECKED_LENGTH {
             continue;
         }
         let limit = cx.facts.metadata_limit.ok_or(Unknown::MetadataLimit)?;
         if length > limit {
             let message = format!(
-                "the clocks of the operators in sub-topology {} need at least {length} bytes of offset metadata, but the \
+                "the clocks of the operators in sub-topology {} need about {length} bytes of offset metadata, but the \
                  brokers' offset.metadata.max.bytes is {limit}",
                 subtopology.id
             );

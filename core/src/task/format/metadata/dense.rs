@@ -17,7 +17,9 @@ use super::{
     take,
 };
 
-pub(super) const HASH_BYTES: usize = 4;
+const HASH_BYTES: usize = 4;
+/// What a clock or an emit position takes, with its share of the changelog position of its store.
+pub(super) const ENTRY_BYTES: usize = HASH_BYTES + 2;
 /// The most letters of a table. The limit keeps a short text from decoding into millions of entries.
 const MAX_LETTERS: usize = 32;
 

@@ -56,9 +56,9 @@ impl CommittedMetadata {
         entries
     }
 
-    /// Returns a lower bound for the length of metadata with this many clocks and processor values, in any form.
-    pub fn least_length(entries: usize) -> usize {
-        (HEAD_BYTES + entries * dense::HASH_BYTES).div_ceil(3) * 4
+    /// Returns the length of the shortest form of metadata with this many clocks and emit positions, once they all have values.
+    pub fn expected_length(entries: usize) -> usize {
+        (HEAD_BYTES + entries * dense::ENTRY_BYTES).div_ceil(3) * 4
     }
 
     pub(super) fn is_compact(text: &str) -> bool {

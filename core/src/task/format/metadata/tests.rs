@@ -235,7 +235,8 @@ fn hundreds_of_clocks_fit_the_broker_limit_and_nothing_gives_way_to_more() {
     for (count, is_compact) in [(45, true), (200, true), (200, false), (300, true)] {
         let (metadata, store) = of_final_windows(count);
         let text = CommittedMetadata::signed(&metadata.encode_as(is_compact), i64::MIN);
-        assert!(CommittedMetadata::least_length(2 * count as usize) <= text.len());
+        let expected = CommittedMetadata::expected_length(2 * count as usize);
+        assert_eq!(expected <= MAX_METADATA_BYTES, count <= 200);
         assert_eq!(text.len() <= MAX_METADATA_BYTES, count <= 200);
         let read = OffsetMetadata::decode(&text);
         assert_eq!(read.operators.clocks, metadata.operators.clocks);
