@@ -1,10 +1,17 @@
-//! An invalid setup makes `start` fail quickly with a typed, actionable error.
+//! An invalid setup makes `start` fail quickly with a typed, actionable error, and a valid one does not wait.
 
-use std::time::{Duration, Instant};
+use std::{
+    sync::Arc,
+    time::{Duration, Instant},
+};
 
-use crate::support::{assert_error, cluster, old_broker, word_count};
+use crate::support::{
+    TIMEOUT, assert_error, cluster, cluster_with, end_txn::EndTxnGate, old_broker, start_app, word_count,
+};
 use millstream::{
-    Error, ErrorKind, KafkaStreams, KafkaStreamsBuilder, ProcessingGuarantee, cluster::memory::MemoryCluster,
+    Error, ErrorKind, KafkaStreams, KafkaStreamsBuilder, ProcessingGuarantee,
+    client::ClusterExt,
+    cluster::{Cluster, memory::MemoryCluster},
     dsl::prelude::*,
 };
 
@@ -223,4 +230,44 @@ fn the_futures_of_an_instance_are_send_and_sync() {
         shared((app().dry_run(word_count()), app().run(word_count(), options)));
         shared((running().close(options), running().until_stopped()));
     };
+}
+
+/// A crash during a commit leaves offsets pending until a successor has fenced the transaction, or it has timed out.
+#[tokio::test]
+async fn an_open_transaction_does_not_delay_the_start_of_the_same_version() {
+    let topology = || {
+        let builder = StreamsBuilder::exact();
+        let totals = builder.stream::<String, i64>("in").group_by_key().count();
+        let by_total = totals.group_by(|_, total| (*total, *total));
+        by_total.count().to_stream().to("out");
+        builder.build().unwrap()
+    };
+    let (cluster, gate) = (cluster_with(&["in", "out"], 1), Arc::new(EndTxnGate::default()));
+    let dirs = [(); 2].map(|()| tempfile::tempdir().unwrap());
+    let [first, second] = (dirs.each_ref()).map(|dir| {
+        let builder = KafkaStreams::builder("totals").state_dir(dir.path());
+        builder.transaction_timeout(minutes(2))
+    });
+    let write = || cluster.write("in", StringSerde, I64Serde, [("a".to_owned(), 1)]);
+    write().unwrap();
+    let crashed = start_app(first, &cluster.through(gate.clone()), topology()).await;
+    crashed.until_caught_up(TIMEOUT).await.unwrap();
+    let mut groups = cluster.group_admin("test").unwrap();
+    let commit = loop {
+        gate.arm();
+        write().unwrap();
+        let mut commit = gate.request().await;
+        if groups.committed("totals", TIMEOUT).is_err() {
+            break commit;
+        }
+        commit.arrive().unwrap();
+        commit.answer();
+    };
+    let started = tokio::time::timeout(TIMEOUT, start_app(second, &cluster, topology())).await;
+    assert!(
+        groups.committed("totals", TIMEOUT).is_err(),
+        "the transaction has ended"
+    );
+    let _successor = started.expect("start-up waits for the transaction");
+    drop(commit);
 }

@@ -25,6 +25,7 @@ pub(super) enum Unknown {
     HasBackup,
     HasOffsets,
     Offsets,
+    LastOffsets,
     Bounds(Vec<String>),
     CleanupPolicy(String),
     UnsuitableSettings,
@@ -140,6 +141,7 @@ pub(super) struct Facts {
     pub(super) has_backup: Option<bool>,
     pub(super) has_offsets: Option<bool>,
     pub(super) offsets: Option<Offsets>,
+    pub(super) last_offsets: Option<Offsets>,
     /// The topics whose bounds were requested, and the bounds of those that exist. They are newer than `offsets`.
     pub(super) bounds: (BTreeSet<String>, Bounds),
     /// Whether the `cleanup.policy` of a topic is just `compact`.
@@ -175,6 +177,12 @@ impl Facts {
     /// Returns the committed offsets, including those that an interrupted deployment left in the backup group.
     pub(super) fn offsets(&self) -> Known<&Offsets> {
         self.offsets.as_ref().ok_or(Unknown::Offsets)
+    }
+
+    /// Like [`offsets`](Self::offsets), but ignores open transactions. A start without a change must ask only for these:
+    /// after a crash, the transaction of its predecessor stays open until a stream thread fences it.
+    pub(super) fn last_offsets(&self) -> Known<&Offsets> {
+        (self.offsets.as_ref().or(self.last_offsets.as_ref())).ok_or(Unknown::LastOffsets)
     }
 
     pub(super) fn backlog(&self, topology: &Topology) -> Known<&[Error]> {

@@ -1,16 +1,13 @@
 //! The clients that start-up uses before the instance joins its group, and the requests that its steps share.
 
-use std::{collections::BTreeMap, ops::Range, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, ops::Range, time::Duration};
 
 use super::steps::Timer;
 pub(super) use super::steps::poll_to_completion;
 use crate::{
     cluster::{
         Admin, Cluster, GroupAdmin, Isolation, OffsetToCommit, TopicPartition,
-        internal::{
-            GroupRequest, GroupResponse, NoopWaker,
-            codes::{GROUP_AUTHORIZATION_FAILED, UNSTABLE_OFFSET_COMMIT, UNSUPPORTED_VERSION},
-        },
+        internal::codes::{GROUP_AUTHORIZATION_FAILED, UNSTABLE_OFFSET_COMMIT, UNSUPPORTED_VERSION},
     },
     config::StreamsConfig,
     dsl::{engine::RawRecord, internal::IntoOrdered},
@@ -19,7 +16,7 @@ use crate::{
         REQUEST_TIMEOUT,
         io::{
             manifests::{ManifestReader, StoredManifest},
-            retry::{AttemptResult, BACKOFF, Failure, pending, retry_if_missing},
+            retry::{AttemptResult, BACKOFF, Failure, retry_if_missing},
             scan::{Scan, ScanBatch},
         },
         shared::topology::backup_group,
@@ -142,7 +139,12 @@ impl<'a> Session<'a> {
 
     /// Returns a group's stable offsets. Those of deleted topics are omitted, because they cannot be committed again.
     pub(super) fn committed(&mut self, group: &str) -> AttemptResult<Offsets> {
-        let mut offsets = by_partition(self.groups.committed(group, REQUEST_TIMEOUT)?);
+        let offsets = self.groups.committed(group, REQUEST_TIMEOUT)?;
+        self.of_existing_topics(offsets)
+    }
+
+    fn of_existing_topics(&mut self, offsets: Vec<OffsetToCommit>) -> AttemptResult<Offsets> {
+        let mut offsets = by_partition(offsets);
         let mut topics = Vec::from_iter(offsets.keys().map(|partition| partition.topic.to_string()));
         topics.dedup();
         let existing = self.partitions(&topics)?;
@@ -168,28 +170,21 @@ impl<'a> Session<'a> {
         }
     }
 
-    /// Returns the application's offsets of `topics`, from its group or else the backup. Open transactions are ignored.
-    pub(super) async fn last_committed(&mut self, topics: &[String]) -> AttemptResult<Offsets> {
-        let (partitions, mut found) = (self.partitions(topics)?, Offsets::new());
-        if partitions.is_empty() {
-            return Ok(found);
+    /// Returns all offsets of the application, from its group or else the backup. Open transactions are ignored.
+    pub(super) fn all_last_committed(&mut self) -> AttemptResult<Offsets> {
+        let mut found = self.backup_offsets()?;
+        let own = (self.groups).last_committed(&self.config.application_id, REQUEST_TIMEOUT)?;
+        found.extend(self.of_existing_topics(own)?);
+        Ok(found)
+    }
+
+    /// Returns those of [`all_last_committed`](Self::all_last_committed) that belong to `topics`.
+    pub(super) fn last_committed(&mut self, topics: &[String]) -> AttemptResult<Offsets> {
+        if topics.is_empty() {
+            return Ok(Offsets::new());
         }
-        found = self.backup_offsets()?;
+        let mut found = self.all_last_committed()?;
         found.retain(|partition, _| topics.iter().any(|topic| **topic == *partition.topic));
-        let group = &self.config.application_id;
-        let mut client = self
-            .cluster
-            .group(&client_id(self.config), group, Arc::new(NoopWaker))?;
-        client.send(GroupRequest::FetchOffsets {
-            identity: None,
-            partitions,
-            require_stable: false,
-        });
-        let poll = || client.poll().ok_or_else(|| pending("the brokers do not respond"));
-        let (_, response) = poll_to_completion(self.timer, READ_TIMEOUT, poll).await?;
-        if let GroupResponse::FetchOffsets(offsets) = response.map_err(retry_if_missing)? {
-            found.extend(by_partition(offsets).into_iter().filter(|(_, o)| o.offset >= 0));
-        }
         Ok(found)
     }
 

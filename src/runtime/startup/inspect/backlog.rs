@@ -47,7 +47,7 @@ pub(super) async fn check(
         return Ok(Vec::new());
     }
     let sources = topology.subtopologies().iter().flat_map(|part| &part.sources);
-    let committed = session.last_committed(&Vec::from_iter(external_names(sources))).await?;
+    let committed = session.last_committed(&Vec::from_iter(external_names(sources)))?;
     let mut found = Vec::new();
     for (topic, timing) in tables.into_iter().filter(|_| committed.is_empty()) {
         found.extend(check_table(session, topology, (topic, timing)).await?);

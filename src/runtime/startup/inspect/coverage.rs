@@ -156,7 +156,7 @@ struct Source<'a> {
 impl Source<'_> {
     /// Returns the time since which the source is whole, as far as its topics and offsets show.
     async fn inspect(&self, session: &mut Session<'_>) -> AttemptResult<Option<(i64, Cause)>> {
-        let committed = session.last_committed(&self.names).await?;
+        let committed = session.last_committed(&self.names)?;
         let processed = committed.values().map(partition_time).max().filter(|time| *time >= 0);
         let history = self.topology.plan().history_plan();
         let cut_over = history.cut_over.filter(|_| history.topics.contains(self.topic.name()));

@@ -31,7 +31,7 @@ pub(super) async fn keep_if_needed(
     }
     // The wrong partitioning would lose join results, so start-up fails if this check cannot complete.
     let was_required = std::mem::replace(&mut found.is_required, true);
-    let committed = session.last_committed(&candidates).await?;
+    let committed = session.last_committed(&candidates)?;
     let mut keeps_old_partitioning = committed.values().any(|o| is_partitioned_by_input(&o.metadata));
     let is_moving = committed.values().any(|o| MovePhase::of_offset(&o.metadata).is_some());
     if !keeps_old_partitioning && !is_moving && committed.values().any(|o| predates_key_checks(&o.metadata)) {
@@ -69,7 +69,7 @@ async fn check_input_key_stores(
     }
     let inputs = holders.iter().flat_map(|holder| &holder.sources);
     let inputs: Vec<String> = inputs.map(|topic| topic.full_name(id)).collect();
-    let committed = session.last_committed(&inputs).await?;
+    let committed = session.last_committed(&inputs)?;
     if committed.values().any(|offset| has_checked_keys(&offset.metadata)) {
         let message = format!(
             "{} must stay partitioned by the key bytes of the input, but the stores upstream no longer have those bytes",

@@ -32,7 +32,7 @@ pub(super) async fn take(
             .placed_inputs()
             .map(|input| input.topic.name().to_string()),
     );
-    let (mut committed, mut samples) = (session.last_committed(&topics).await?, BTreeMap::new());
+    let (mut committed, mut samples) = (session.last_committed(&topics)?, BTreeMap::new());
     if let Some(old) = session.config.move_state_from.as_ref().filter(|_| committed.is_empty()) {
         // A dry run has not copied the offsets.
         committed = session.committed(old)?;

@@ -111,6 +111,7 @@ impl<'a> Inspector<'a> {
             Unknown::HasBackup => facts.has_backup = Some(!session.backup_offsets()?.is_empty()),
             Unknown::HasOffsets => facts.has_offsets = Some(session.has_offsets()?),
             Unknown::Offsets => (facts.offsets, facts.bounds) = (Some(all_offsets(session)?), Default::default()),
+            Unknown::LastOffsets => facts.last_offsets = Some(session.all_last_committed()?),
             Unknown::Bounds(topics) => {
                 facts
                     .bounds

@@ -64,7 +64,7 @@ async fn find_misplaced_rows(
     let Some(count) = partitions.iter().map(|p| p.partition + 1).max().filter(|n| *n > 1) else {
         return Ok(());
     };
-    let committed = session.last_committed(&inputs).await?;
+    let committed = session.last_committed(&inputs)?;
     let phases = Vec::from_iter(committed.values().filter_map(|o| MovePhase::of_offset(&o.metadata)));
     if phases.len() == partitions.len() || phases.iter().any(|phase| *phase >= MovePhase::Send) {
         return Ok(());

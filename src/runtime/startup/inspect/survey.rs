@@ -305,7 +305,7 @@ impl<'a> PlacementSurvey<'a> {
             return Ok(false);
         };
         let bounds = session.bounds(&self.upstream_topics(), session.config.isolation())?;
-        let committed = session.last_committed(&self.upstream_topics()).await?;
+        let committed = session.last_committed(&self.upstream_topics())?;
         let processed = |(partition, range): (TopicPartition, Range<i64>)| {
             let end = committed.get(&partition)?.offset.min(range.end);
             Some((partition, range.start.max(end - SOURCE_SAMPLE_RECORDS)..end))

@@ -107,13 +107,16 @@ pub(super) fn check_emitted(review: &Review<'_>, plan: &mut Plan) -> Known {
     if stores.is_empty() {
         return Ok(());
     }
+    let cluster = facts.cluster.ok_or(Unknown::Cluster)?;
+    if !(facts.last_offsets()?.values()).any(|offset| Lineage::is_foreign(offset, cluster)) {
+        return Ok(());
+    }
     let offsets = facts.offsets()?;
     facts.require_bounds(stores.iter().map(|(.., topic)| *topic))?;
     for (name, store, topic) in stores {
         // A task commits its own offsets with its first rows, so a first start leaves no rows beside those of Java.
         let mut is_outdated = false;
         for (written, _) in facts.bounds(topic)?.filter(|(_, range)| !range.is_empty()) {
-            let cluster = facts.cluster.ok_or(Unknown::Cluster)?;
             let committed = |input: &String| offsets.get(&TopicPartition::new(&**input, written.partition));
             is_outdated |= (store.inputs.iter().filter_map(committed)).any(|own| Lineage::is_foreign(own, cluster));
         }

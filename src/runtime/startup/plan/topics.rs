@@ -34,7 +34,7 @@ pub(super) fn check(cx: Context<'_>, review: Option<&Review<'_>>, plan: &mut Pla
         plan.actions.insert(0, Action::CreateTopics(missing));
     }
     if !cx.config.accepts_unchecked_topics {
-        let is_first_start = review.is_some() && !has_processed(cx.facts.offsets()?.values());
+        let is_first_start = review.is_some() && !has_processed(cx.facts.last_offsets()?.values());
         check_readable(cx, found, is_first_start, plan);
     }
     plan.settings = found.clone();

@@ -52,9 +52,7 @@ pub(super) async fn inspect(
     let program = describe(session, topology, connectors, retention)?;
     let topics = own_topics(session, topology, &program)?;
     // Read the offsets first. If another instance has committed them, its registration is then visible.
-    let committed = session
-        .last_committed(&Vec::from_iter(program.sources.iter().cloned()))
-        .await?;
+    let committed = session.last_committed(&Vec::from_iter(program.sources.iter().cloned()))?;
     let marks = || committed.values().map(|o| VersionMarks::of_offset(&o.metadata));
     let has_run = committed
         .values()
