@@ -36,7 +36,7 @@ impl StreamThread {
             return Activity::Other;
         }
         let waits = (self.tasks.active()).map(|(_, task)| task.map_or(Activity::Other, |task| wait_of(task, now)));
-        waits.max().unwrap_or(Activity::Input)
+        *self.task_wait.get_or_init(|| waits.max().unwrap_or(Activity::Input))
     }
 }
 

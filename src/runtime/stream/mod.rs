@@ -19,7 +19,7 @@ mod rest;
 mod shutdown;
 mod tasks;
 
-use std::{collections::VecDeque, rc::Rc, time::Duration};
+use std::{cell::OnceCell, collections::VecDeque, rc::Rc, time::Duration};
 
 use committer::{CommitPurpose, Committer, Participants, Recovery};
 pub(crate) use context::ThreadContext;
@@ -68,6 +68,8 @@ pub(crate) struct StreamThread {
     link: Rc<MemberLink>,
     events: VecDeque<ToThread>,
     reported_sent_count: u64,
+    /// What the tasks wait for since the last round. A thread wakes for every response, and may have thousands of tasks.
+    task_wait: OnceCell<Activity>,
     recorder: MetricsRecorder,
 }
 
@@ -103,6 +105,7 @@ impl StreamThread {
             link,
             events: VecDeque::new(),
             reported_sent_count: 0,
+            task_wait: OnceCell::new(),
             recorder,
             cx,
         }
@@ -251,6 +254,7 @@ impl StreamThread {
     }
 
     fn work(&mut self, now: Now, length: Duration) -> Result<(RoundOutcome, Duration)> {
+        self.task_wait.take();
         let bounds = (length, self.committer.remaining_records());
         let (work, at) = self.executor.work(&mut self.tasks, &mut self.recorder, now, bounds)?;
         self.committer.count_round(&mut self.tasks, &work, now.elapsed);

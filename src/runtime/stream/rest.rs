@@ -15,9 +15,9 @@ const MIN_REST: Duration = Duration::from_millis(5);
 const ROUND_TRIP: Duration = Duration::from_millis(5);
 /// After longer gatherings, a thread does not rest for a while: too many records would miss the commit that they could reach.
 const LONG_GATHERING: Duration = Duration::from_millis(25);
+/// The limit for many tasks. Fetching all the time would gain them less, because they pause between their rounds.
+const LONG_GATHERING_PER_TASK: Duration = Duration::from_micros(250);
 const BACKOFF: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(30));
-/// A commit waits no longer for a slow broker or a burst of records.
-const MAX_GATHERING: Duration = Duration::from_millis(50);
 /// How much longer than planned a rest may wait for a horizon.
 const MAX_HORIZON_WAIT: Duration = Duration::from_millis(20);
 /// A processor or `until_caught_up` that has requested a commit is likely to request another within this time.
@@ -70,6 +70,18 @@ impl Rest {
             last_gathering: Duration::ZERO,
             lead: ROUND_TRIP,
         }
+    }
+
+    fn long_gathering(tasks: &TaskManager) -> Duration {
+        let tasks = u32::try_from(tasks.active().len()).unwrap_or(u32::MAX);
+        LONG_GATHERING_PER_TASK
+            .saturating_mul(tasks)
+            .clamp(LONG_GATHERING, 2 * LONG_GATHERING)
+    }
+
+    /// A commit waits no longer for a slow broker or a burst of records.
+    fn max_gathering(tasks: &TaskManager) -> Duration {
+        2 * Self::long_gathering(tasks)
     }
 
     /// Returns whether the thread only processes its input and commits on schedule.
@@ -140,8 +152,9 @@ impl Rest {
             self.phase = Phase::Fetching { since: now };
         }
         if let Phase::Fetching { since } = self.phase {
-            if !tasks.set_fetching(Fetching::Once) && now < since + MAX_GATHERING {
-                return Some(since + MAX_GATHERING);
+            let until = since + Self::max_gathering(tasks);
+            if !tasks.set_fetching(Fetching::Once) && now < until {
+                return Some(until);
             }
             let has_begun = false;
             self.phase = Phase::Processing { since, has_begun };
@@ -179,9 +192,10 @@ impl Rest {
         if tasks.is_commit_requested() {
             self.not_before = now + AFTER_COMMIT_REQUEST;
         }
+        let (long, max) = (Self::long_gathering(tasks), Self::max_gathering(tasks));
         match self.phase {
-            Phase::Processing { since, .. } if now >= since + MAX_GATHERING => {
-                self.record_gathering(MAX_GATHERING, now);
+            Phase::Processing { since, .. } if now >= since + max => {
+                self.record_gathering(max, long, now);
                 self.end(tasks);
             }
             // A horizon is applied at the end of a round, so even an empty first round can release records.
@@ -189,13 +203,13 @@ impl Rest {
                 self.phase = Phase::Processing { since, has_begun: true };
             }
             Phase::Processing { since, .. } => {
-                self.record_gathering(now.saturating_sub(since), now);
+                self.record_gathering(now.saturating_sub(since), long, now);
                 self.phase = Phase::Gathered {
                     at: now,
                     commit_began: None,
                 };
             }
-            Phase::Gathered { at, .. } if made_progress && now >= at + MAX_GATHERING => self.end(tasks),
+            Phase::Gathered { at, .. } if made_progress && now >= at + max => self.end(tasks),
             _ => {}
         }
     }
@@ -215,10 +229,10 @@ impl Rest {
     }
 
     /// A busy thread or a distant broker needs an earlier start. One slow gathering, as in a broker's pause, changes nothing.
-    fn record_gathering(&mut self, gathering: Duration, now: Duration) {
+    fn record_gathering(&mut self, gathering: Duration, long: Duration, now: Duration) {
         let usual = gathering.min(std::mem::replace(&mut self.last_gathering, gathering));
-        self.lead = usual.min(LONG_GATHERING) + ROUND_TRIP;
-        self.backoff = match usual > LONG_GATHERING {
+        self.lead = usual.min(long) + ROUND_TRIP;
+        self.backoff = match usual > long {
             true => (2 * self.backoff).clamp(BACKOFF.0, BACKOFF.1),
             false => Duration::ZERO,
         };

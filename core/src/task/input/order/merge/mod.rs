@@ -58,7 +58,8 @@ pub(in crate::task::input) struct Merge {
     writer_indices: FxHashMap<WriterId, usize>,
     /// How many upstream tasks write to the partition, indexed by `WriterId::number`. Empty until that is known.
     writer_counts: Vec<i32>,
-    heads: BinaryHeap<Reverse<(Stamp, WriterId, usize)>>,
+    /// The first held record of each writer: its stamp, the writer, the writer's index, and its offset.
+    heads: BinaryHeap<Reverse<(Stamp, WriterId, usize, i64)>>,
     /// Records that arrived after the merge had passed their position. They are released first, which keeps the
     /// checkpoint small.
     overdue: Queue,
@@ -66,6 +67,8 @@ pub(in crate::task::input) struct Merge {
     bound: (Stamp, WriterId),
     /// The lowest promise of all writers.
     min_promise: Stamp,
+    /// The lowest offset of a record with a promise that the checkpoint does not save.
+    unsaved_promise_offset: i64,
     adopted_promises: Arc<[Promise]>,
     /// The oldest promises whose end offset has not been reached. A busy partition may never reach the newest.
     pending_promises: Option<ReportedPromises>,
@@ -78,7 +81,7 @@ pub(in crate::task::input) struct Merge {
     /// The number of processed records when the checkpoint was last written to the topic.
     logged_record_count: u64,
     idle_time: Milestone,
-    /// Whether [`position`](Self::position) may have changed since this was last reset. Finding it visits every writer.
+    /// Whether [`position`](Self::position) may have changed since this was last reset. Finding it visits every writer with held records.
     pub(super) has_moved: bool,
     pub(super) max_fetched_ms: i64,
     /// The highest time of a source record that a marker has revealed, or -1.
@@ -98,6 +101,7 @@ impl Merge {
             overdue: Queue::default(),
             bound: Default::default(),
             min_promise: restored_checkpoint.min_promise,
+            unsaved_promise_offset: i64::MAX,
             adopted_promises: Arc::default(),
             pending_promises: None,
             restored_checkpoint,
@@ -204,6 +208,7 @@ impl Merge {
         let writer = &mut self.writers[n];
         if stamped.stamp > writer.promise {
             (writer.promise, writer.logged_promise) = (stamped.stamp, (stamped.stamp, record.offset));
+            self.unsaved_promise_offset = self.unsaved_promise_offset.min(record.offset);
         }
         match stamped.content {
             Content::Value(value) => record.value = value,
@@ -231,10 +236,15 @@ impl Merge {
         let Some(reached) = self.pending_promises.take_if(|pending| read_offset >= pending.end) else {
             return false;
         };
+        // Both lists are nearly in the same order, and each of many readers adopts the promises of all writers.
+        let mut next = 0;
         for promise in &*reached.promises {
             let (number, partition) = promise.writer;
-            if let Some(n) = self.writer_indices.get(&WriterId { number, partition }) {
-                let writer = &mut self.writers[*n];
+            let id = WriterId { number, partition };
+            let guess = self.writers.get(next).filter(|writer| writer.id == id).map(|_| next);
+            if let Some(n) = guess.or_else(|| self.writer_indices.get(&id).copied()) {
+                let writer = &mut self.writers[n];
+                next = n + 1;
                 writer.promise = writer.promise.max(promise.stamp);
                 writer.idle_time = writer.idle_time.max(Some(promise.idle_ms));
             }
@@ -246,7 +256,16 @@ impl Merge {
 
     /// Includes the reported promises in the checkpoint.
     fn save_promises(&mut self) {
-        (self.current.min_promise, self.has_moved) = (self.min_promise, true);
+        self.current.min_promise = self.min_promise;
+        self.find_unsaved_promise();
+    }
+
+    fn find_unsaved_promise(&mut self) {
+        let unsaved = self.writers.iter().filter(|w| {
+            (w.is_expected || self.writer_counts.is_empty()) && w.logged_promise.0 > self.current.min_promise
+        });
+        self.unsaved_promise_offset = unsaved.map(|w| w.logged_promise.1).fold(i64::MAX, i64::min);
+        self.has_moved = true;
     }
 
     /// Adds a record that was not read from a topic, and gives it the next offset.
@@ -268,7 +287,7 @@ impl Merge {
             return self.add_overdue(stamp, record);
         }
         if writer.queue.is_empty() {
-            self.heads.push(Reverse((stamp, writer.id, n)));
+            self.heads.push(Reverse((stamp, writer.id, n, record.offset)));
         }
         self.current.held += 1;
         writer.queue.push(stamp, record, &self.store)
@@ -286,7 +305,7 @@ impl Merge {
         match &mut self.search {
             Some(search) => search.reached(position),
             None if position > self.current.read_offset => self.skip_to(position),
-            None => {}
+            None => return,
         }
         self.update_bound();
     }
@@ -301,9 +320,8 @@ impl Merge {
         self.current.read_offset = offset;
     }
 
-    /// Counts the offsets without a record between the offset to commit and `end`.
-    fn gaps_below(&self, end: i64) -> i64 {
-        let start = self.position().unwrap_or(0);
+    /// Counts the offsets without a record, in a range that begins at the offset to commit.
+    fn gaps_in(&self, Range { start, end }: Range<i64>) -> i64 {
         let overlap = |gap: &Range<i64>| (gap.end.min(end) - gap.start.max(start)).max(0);
         self.gaps.iter().map(overlap).sum()
     }
@@ -319,21 +337,24 @@ impl Merge {
     }
 
     fn update_bound(&mut self) {
-        self.has_moved = true;
-        if !self.is_ready() {
-            return;
+        if self.is_ready() {
+            let (mut lowest, mut logged, mut bound) = (None::<Stamp>, self.current.min_promise, None);
+            for writer in self.writers.iter().filter(|writer| writer.is_expected) {
+                lowest = Some(lowest.map_or(writer.promise, |lowest| lowest.min(writer.promise)));
+                logged = logged.max(writer.logged_promise.0);
+                let own = (writer.promise, writer.id);
+                if writer.queue.is_empty()
+                    && bound.is_none_or(|b| (own < b) != is_injected(Mutant::HighestPromiseTaken))
+                {
+                    bound = Some(own);
+                }
+            }
+            self.min_promise = lowest.unwrap_or_default();
+            // Reports alone do not change the checkpoint, or each of them would make every idle reader commit its offset.
+            self.current.min_promise = logged.min(self.min_promise);
+            self.bound = bound.unwrap_or((Stamp::MAX, WriterId::default()));
         }
-        let expected = || self.writers.iter().filter(|writer| writer.is_expected);
-        self.min_promise = expected().map(|writer| writer.promise).min().unwrap_or_default();
-        // Reports alone do not change the checkpoint, or each of them would make every idle reader commit its offset.
-        let logged = expected().map(|writer| writer.logged_promise.0);
-        self.current.min_promise = logged.fold(self.current.min_promise, Stamp::max).min(self.min_promise);
-        let promises = expected().filter(|w| w.queue.is_empty()).map(|w| (w.promise, w.id));
-        let bound = match is_injected(Mutant::HighestPromiseTaken) {
-            true => promises.max(),
-            false => promises.min(),
-        };
-        self.bound = bound.unwrap_or((Stamp::MAX, WriterId::default()));
+        self.find_unsaved_promise();
     }
 
     /// Returns the earliest stamp that a future record can have, and the writer it would come from.
@@ -350,7 +371,7 @@ impl Merge {
         }
         match self.overdue.peek() {
             Some((stamp, _)) => Some((stamp, WriterId::default())),
-            None => self.heads.peek().map(|Reverse((stamp, id, _))| (*stamp, *id)),
+            None => self.heads.peek().map(|Reverse((stamp, id, ..))| (*stamp, *id)),
         }
     }
 
@@ -360,7 +381,7 @@ impl Merge {
             true => self
                 .heads
                 .peek()
-                .and_then(|Reverse((.., n))| self.writers[*n].queue.head()),
+                .and_then(|Reverse((_, _, n, _))| self.writers[*n].queue.head()),
             false => self.overdue.head(),
         }
     }
@@ -376,12 +397,12 @@ impl Merge {
         let Some(mut first) = self.heads.peek_mut() else {
             return Ok(());
         };
-        let Reverse((stamp, id, n)) = *first;
+        let Reverse((stamp, id, n, _)) = *first;
         self.current.last_released = (stamp, id, offset);
         let writer = &mut self.writers[n];
         writer.queue.pop(bytes)?;
-        if let Some((next, _)) = writer.queue.peek() {
-            *first = Reverse((next, id, n));
+        if let Some((next, next_offset)) = writer.queue.peek() {
+            *first = Reverse((next, id, n, next_offset));
         } else {
             PeekMut::pop(first);
             if writer.is_expected {
@@ -396,11 +417,8 @@ impl Merge {
     }
 
     fn processed_below(&self) -> i64 {
-        let queues = self.writers.iter().map(|writer| &writer.queue).chain([&self.overdue]);
-        queues
-            .filter_map(Queue::peek)
-            .map(|(_, offset)| offset)
-            .fold(self.current.read_offset, i64::min)
+        let heads = self.heads.iter().map(|Reverse((.., offset))| *offset);
+        (heads.chain(self.overdue.peek().map(|(_, offset)| offset))).fold(self.current.read_offset, i64::min)
     }
 
     /// Returns the lowest time in the writers' markers, once the records before those markers have been processed.
@@ -416,12 +434,7 @@ impl Merge {
     /// Returns the offset to commit. The checkpoint saves only the lowest promise. The offset therefore stays at or
     /// before each record that carries a higher promise, so that a restarted task reads that record again.
     pub(super) fn position(&self) -> Option<i64> {
-        let promises = self.writers.iter().filter(|w| {
-            (w.is_expected || self.writer_counts.is_empty()) && w.logged_promise.0 > self.current.min_promise
-        });
-        let position = promises
-            .map(|w| w.logged_promise.1)
-            .fold(self.processed_below(), i64::min);
+        let position = self.processed_below().min(self.unsaved_promise_offset);
         (position >= 0).then_some(position)
     }
 
@@ -434,6 +447,7 @@ impl Merge {
         if self.is_replaying() {
             return self.restored_checkpoint;
         }
+        let start = self.position().unwrap_or(0);
         let skip_below = self
             .overdue
             .peek()
@@ -441,8 +455,8 @@ impl Merge {
         Checkpoint {
             skip_below,
             gaps: Some((
-                self.gaps_below(self.current.last_released.2),
-                self.gaps_below(skip_below),
+                self.gaps_in(start..self.current.last_released.2),
+                self.gaps_in(start..skip_below),
             )),
             ..self.current
         }
