@@ -61,6 +61,8 @@ pub(crate) struct RocksDatabase {
     indexes: IndexShare,
     checksum: manifest::Checksum,
     poisoned: bool,
+    /// The size of the last write. Growing to it would copy the rows several times.
+    last_batch_bytes: usize,
 }
 
 impl RocksDatabase {
@@ -102,6 +104,7 @@ impl RocksDatabase {
             indexes,
             checksum: manifest::Checksum::default(),
             poisoned: false,
+            last_batch_bytes: 0,
         };
         opened.checksum.save(path)?;
         for (family, spec) in specs.iter().enumerate() {
@@ -129,6 +132,7 @@ impl RocksDatabase {
             indexes: IndexShare::new(&self.indexes.cache, self.indexes.families.clone()),
             checksum: manifest::Checksum::default(),
             poisoned: false,
+            last_batch_bytes: 0,
         }
     }
 
@@ -466,7 +470,7 @@ impl Database for RocksDatabase {
         }
         let mut batch = Batch {
             database: self,
-            batch: WriteBatch::default(),
+            batch: WriteBatch::with_capacity_bytes(self.last_batch_bytes + self.last_batch_bytes / 8),
             checkpoints: Vec::new(),
             notes: Vec::new(),
             added: self
@@ -494,6 +498,7 @@ impl Database for RocksDatabase {
             added.add_row(self.families.len(), name.len() + value.len());
             rows.put_cf(handle, name, value);
         }
+        self.last_batch_bytes = rows.size_in_bytes();
         if let Err(error) = self.database.write(rows) {
             // Part of the batch may be in the log. Only reopening the database resolves that.
             self.poisoned = true;

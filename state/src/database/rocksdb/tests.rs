@@ -111,6 +111,7 @@ impl Fixture {
                 indexes: self.budget.index_share(&[]),
                 checksum: manifest::Checksum::default(),
                 poisoned: false,
+                last_batch_bytes: 0,
             };
         }
         for family in 0..2 {

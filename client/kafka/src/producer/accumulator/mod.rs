@@ -275,7 +275,13 @@ impl RecordAccumulator {
             return PushResult::Full;
         }
         let closed_batch = self.close(record.topic.0, record.partition);
-        let mut builder = Builder::new(self.free_buffers.pop().unwrap_or_default());
+        let (mut buffer, queue) = (
+            self.free_buffers.pop().unwrap_or_default(),
+            self.queue(record.topic.0, record.partition),
+        );
+        buffer.clear();
+        buffer.reserve(queue.map_or(0, |queue| queue.last_open_bytes.min(self.limits.batch_bytes)));
+        let mut builder = Builder::new(buffer);
         builder.push(timestamp, record.key, record.value, record.headers);
         let (now, exceeded) = (self.now, copy_limit.filter(|limit| builder.len() > *limit));
         if let Some(queue) = queue_mut(&mut self.topics, record.topic.0, record.partition) {
@@ -308,6 +314,7 @@ impl RecordAccumulator {
             return false;
         };
         self.open_bytes -= builder.len();
+        queue.last_open_bytes = builder.len();
         let sealed = builder.seal(&mut self.compressor, &mut self.compression_buffer);
         self.closed_bytes += sealed.bytes.len();
         queue.enqueue(Batch::new(sealed, since));

@@ -94,6 +94,8 @@ pub(in crate::producer) struct InFlightBatch {
 pub(super) struct PartitionQueue {
     /// The batch that accepts records, and when it was opened.
     pub(super) open: Option<(Builder, Instant)>,
+    /// The uncompressed size of the last batch. Growing to it would copy the records several times.
+    pub(super) last_open_bytes: usize,
     /// The maximum batch size. When a broker rejects a batch of this topic as too large, it drops to half that size.
     pub(super) size_limit: usize,
     batches: VecDeque<Batch>,
