@@ -56,7 +56,7 @@ fn count(binary: &Binary, id: &Id, seconds: u32) -> Result<ProfileTotals> {
     let file = paths::target().join("callgrind.operators");
     let mut valgrind = Command::new("valgrind");
     valgrind
-        .args(["--tool=callgrind", "--toggle-collect=operators::Feed::pipe"])
+        .args(["--tool=callgrind", "--toggle-collect=<operators::Feed>::pipe"])
         .arg(format!("--callgrind-out-file={}", file.display()))
         .arg(&binary.path)
         .args(["--bench", "--profile-time", &seconds.to_string(), "--exact", &id.full]);
