@@ -251,7 +251,7 @@ impl<'a> Harness<'a> {
             exactly_once: !options.at_least_once,
             client: options.client,
             bare: engine == Engine::Bare,
-            exact: options.exact && engine == Engine::Millstream,
+            exact: options.exact && matches!(engine, Engine::Millstream | Engine::OtherBuild),
             state_bytes: options.state_mib << 20,
             cache_bytes: options.cache_mib << 20,
             lead_in: records / 200 / inputs.len().max(1) as u64 / u64::from(options.partitions),

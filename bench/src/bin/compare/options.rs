@@ -60,7 +60,7 @@ pub(crate) struct Options {
     /// Commit interval.
     #[arg(long, default_value_t = 100)]
     pub(crate) commit_ms: u64,
-    /// Builds Millstream's topologies with `exact()`, but not those of `--against`.
+    /// Builds Millstream's topologies with `exact()`, also those of `--against`.
     #[arg(long)]
     pub(crate) exact: bool,
     /// Sets Millstream's `commit_when_idle`.
