@@ -156,6 +156,11 @@ impl<'a> Session<'a> {
 
     /// Returns whether the application's group has offsets, committed or in an open transaction.
     pub(super) fn has_offsets(&mut self) -> AttemptResult<bool> {
+        // The client would repeat a request for stable offsets until it times out.
+        let last = (self.groups).last_committed(&self.config.application_id, REQUEST_TIMEOUT)?;
+        if !self.of_existing_topics(last)?.is_empty() {
+            return Ok(true);
+        }
         match self.committed(&self.config.application_id) {
             Err(failure) if failure.has_code(&[UNSTABLE_OFFSET_COMMIT]) => Ok(true),
             offsets => Ok(!offsets?.is_empty()),
