@@ -122,6 +122,19 @@ impl Runner {
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
     pub fn with(topology: &Topology, handlers: Handlers, cache_bytes: usize) -> Result<Self, Box<dyn Error>> {
+        Self::with_options(
+            topology,
+            handlers,
+            cache_bytes,
+            GraphOptions::standalone(GraphPart::All),
+        )
+    }
+    fn with_options(
+        topology: &Topology,
+        handlers: Handlers,
+        cache_bytes: usize,
+        options: GraphOptions<'_>,
+    ) -> Result<Self, Box<dyn Error>> {
         let specs: Vec<_> = topology.all_stores().map(|s| s.spec.clone()).collect();
         let database = StateEngine::in_memory().open_task("0_0", &specs)?;
         let capture = Rc::new(CapturingCollector {
@@ -137,9 +150,7 @@ impl Runner {
             handlers: Arc::new(handlers),
             wall_clock_ms: 0,
         };
-        let graph = topology
-            .plan()
-            .instantiate(environment, GraphOptions::standalone(GraphPart::All))?;
+        let graph = topology.plan().instantiate(environment, options)?;
         let full_name = |topic: &TopicRef| topic.full_name("app");
         *capture.sinks.borrow_mut() = graph.sinks().iter().map(full_name).collect();
         let sources = graph
@@ -337,3 +348,6 @@ impl Runner {
         written.iter().filter(|w| w.topic == topic).filter_map(decode).collect()
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -11,8 +11,6 @@ pub(crate) mod held;
 pub(crate) mod saved;
 pub(crate) mod schedule;
 pub(crate) mod stamp;
-#[cfg(test)]
-mod tests;
 
 use std::{
     cell::{Cell, RefCell},
