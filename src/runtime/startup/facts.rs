@@ -179,8 +179,7 @@ impl Facts {
         self.offsets.as_ref().ok_or(Unknown::Offsets)
     }
 
-    /// Like [`offsets`](Self::offsets), but ignores open transactions. A start without a change must ask only for these:
-    /// after a crash, the transaction of its predecessor stays open until a stream thread fences it.
+    /// Like [`offsets`](Self::offsets), but ignores open transactions. A start without a change must ask only for these.
     pub(super) fn last_offsets(&self) -> Known<&Offsets> {
         (self.offsets.as_ref().or(self.last_offsets.as_ref())).ok_or(Unknown::LastOffsets)
     }

@@ -143,6 +143,13 @@ impl<'a> Session<'a> {
         self.of_existing_topics(offsets)
     }
 
+    /// Like [`committed`](Self::committed), but does not wait for open transactions. After a crash, that of the predecessor
+    /// stays open until a stream thread fences it.
+    pub(super) fn last_committed_by(&mut self, group: &str) -> AttemptResult<Offsets> {
+        let offsets = self.groups.last_committed(group, REQUEST_TIMEOUT)?;
+        self.of_existing_topics(offsets)
+    }
+
     fn of_existing_topics(&mut self, offsets: Vec<OffsetToCommit>) -> AttemptResult<Offsets> {
         let mut offsets = by_partition(offsets);
         let mut topics = Vec::from_iter(offsets.keys().map(|partition| partition.topic.to_string()));
@@ -156,9 +163,7 @@ impl<'a> Session<'a> {
 
     /// Returns whether the application's group has offsets, committed or in an open transaction.
     pub(super) fn has_offsets(&mut self) -> AttemptResult<bool> {
-        // The client would repeat a request for stable offsets until it times out.
-        let last = (self.groups).last_committed(&self.config.application_id, REQUEST_TIMEOUT)?;
-        if !self.of_existing_topics(last)?.is_empty() {
+        if !self.last_committed_by(&self.config.application_id)?.is_empty() {
             return Ok(true);
         }
         match self.committed(&self.config.application_id) {
@@ -178,8 +183,7 @@ impl<'a> Session<'a> {
     /// Returns all offsets of the application, from its group or else the backup. Open transactions are ignored.
     pub(super) fn all_last_committed(&mut self) -> AttemptResult<Offsets> {
         let mut found = self.backup_offsets()?;
-        let own = (self.groups).last_committed(&self.config.application_id, REQUEST_TIMEOUT)?;
-        found.extend(self.of_existing_topics(own)?);
+        found.extend(self.last_committed_by(&self.config.application_id)?);
         Ok(found)
     }
 

@@ -95,7 +95,7 @@ pub(super) fn has_outlived_history(session: &mut Session<'_>, source: &str, topi
     if bounds.values().all(|range| range.end == 0) {
         return Ok(false);
     }
-    let committed = session.committed(&session.config.application_id)?;
+    let committed = session.last_committed_by(&session.config.application_id)?;
     Ok(bounds.keys().all(|history| {
         let offset = committed.get(&TopicPartition::new(source, history.partition));
         offset.is_some_and(|offset| HistoryPhase::of_offset(&offset.metadata) == Some(HistoryPhase::Done))

@@ -195,7 +195,7 @@ fn check_expired_manifest(review: &Review<'_>, plan: &mut Plan, now_ms: i64) -> 
     let message = format!(
         "retention has deleted the manifest from {topic}, so this start cannot detect a change that the state does not allow"
     );
-    let last = ManifestMark::latest(facts.offsets()?.values().map(|offset| &*offset.metadata));
+    let last = ManifestMark::latest(facts.last_offsets()?.values().map(|offset| &*offset.metadata));
     match last.zip(plan.manifest_mark) {
         Some((last, own)) if last.agrees_with(own) => {}
         Some(_) if !review.accepts_all() => {

@@ -201,7 +201,7 @@ pub(super) async fn own_origin(
 fn had_warm_start(session: &mut Session<'_>, topic: &str) -> AttemptResult<bool> {
     let config = session.config;
     for group in config.move_state_from.iter().chain([&config.application_id]) {
-        let mut offsets = session.committed(group)?.into_values();
+        let mut offsets = session.last_committed_by(group)?.into_values();
         if offsets.any(|o| *o.partition.topic == *topic && HistoryPhase::of_offset(&o.metadata).is_some()) {
             return Ok(true);
         }
