@@ -62,6 +62,11 @@ impl Builder {
         }
     }
 
+    /// Makes room for a batch of this size, including the header.
+    pub(crate) fn expect(&mut self, bytes: usize) {
+        self.bytes.reserve(bytes.saturating_sub(self.len()));
+    }
+
     /// Returns the current size in bytes, including the header.
     #[inline]
     pub(crate) fn len(&self) -> usize {

@@ -275,13 +275,9 @@ impl RecordAccumulator {
             return PushResult::Full;
         }
         let closed_batch = self.close(record.topic.0, record.partition);
-        let (mut buffer, queue) = (
-            self.free_buffers.pop().unwrap_or_default(),
-            self.queue(record.topic.0, record.partition),
-        );
-        buffer.clear();
-        buffer.reserve(queue.map_or(0, |queue| queue.last_open_bytes.min(self.limits.batch_bytes)));
-        let mut builder = Builder::new(buffer);
+        let mut builder = Builder::new(self.free_buffers.pop().unwrap_or_default());
+        let last_bytes = (self.queue(record.topic.0, record.partition)).map_or(0, |queue| queue.last_open_bytes);
+        builder.expect(last_bytes.min(self.limits.batch_bytes));
         builder.push(timestamp, record.key, record.value, record.headers);
         let (now, exceeded) = (self.now, copy_limit.filter(|limit| builder.len() > *limit));
         if let Some(queue) = queue_mut(&mut self.topics, record.topic.0, record.partition) {
