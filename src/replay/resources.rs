@@ -16,6 +16,9 @@ use crate::{
     state::{StateEngine, StateError, internal::TaskState},
 };
 
+/// A limit in rows, because the results of a replay must not depend on its speed.
+const INLINE_ROWS: u64 = 4_096;
+
 /// Returns the options of a replay that started at the real time `now_ms`.
 pub(super) fn graph_options(part: GraphPart<'_>, now_ms: i64) -> GraphOptions<'_> {
     GraphOptions {
@@ -26,6 +29,7 @@ pub(super) fn graph_options(part: GraphPart<'_>, now_ms: i64) -> GraphOptions<'_
         prevents_late_results: true,
         complete_until: None,
         call_clock_ms: None,
+        inline_rows: None,
         replay_start_ms: Some(now_ms),
     }
 }
@@ -98,6 +102,14 @@ impl Resources {
             state,
             handlers: self.handlers.clone(),
             wall_clock_ms,
+        }
+    }
+
+    /// Returns the options of a task. It can commit only between records, so the work that one triggers bounds its memory.
+    pub(super) fn task_options(&self, subtopology: u32) -> GraphOptions<'_> {
+        GraphOptions {
+            inline_rows: Some(if self.always_evicts { 1 } else { INLINE_ROWS }),
+            ..graph_options(GraphPart::Task(subtopology), self.now_ms)
         }
     }
 

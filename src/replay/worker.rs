@@ -5,13 +5,13 @@ use std::{rc::Rc, sync::Arc, thread, time::Duration};
 use super::{
     outbox::{Batch, ReplayCollector},
     plan::invalid,
-    resources::{MemoryShare, Resources, graph_options, state_failed},
+    resources::{MemoryShare, Resources, state_failed},
 };
 use crate::{
     cluster::TopicPartition,
     dsl::{
         engine::{DroppedRecords, ProcessError},
-        internal::{GraphPart, Stamp, TaskGraph, calls::Notify},
+        internal::{Stamp, TaskGraph, calls::Notify},
     },
     error::{Error, Result},
     runtime::{io::spill::Spill, stream::task_build_error},
@@ -222,7 +222,7 @@ impl<'a> Worker<'a> {
         let sinks = part.map_or(&[][..], |part| &part.sinks);
         let collector = Rc::new(ReplayCollector::new(plan.clone(), resources.spool.clone(), id, sinks));
         let environment = resources.environment((name.clone(), id.partition), collector.clone(), state, wall_ms);
-        let options = graph_options(GraphPart::Task(id.subtopology), resources.now_ms);
+        let options = resources.task_options(id.subtopology);
         let graph = plan.topology.plan().instantiate(environment, options);
         let mut graph = graph.map_err(|error| task_build_error(*error, name.clone()))?;
         plan.topology

@@ -51,6 +51,7 @@ const GRAPH_OPTIONS: GraphOptions<'_> = GraphOptions {
     prevents_late_results: false,
     complete_until: None,
     call_clock_ms: None,
+    inline_rows: None,
     replay_start_ms: None,
 };
 

@@ -41,6 +41,8 @@ pub struct GraphOptions<'a> {
     pub complete_until: Option<&'a CompleteUntil>,
     /// A counter of milliseconds that times the calls of user functions.
     pub call_clock_ms: Option<&'a Arc<AtomicU64>>,
+    /// Interrupts the due work that one record triggers after this many rows. The caller must then continue it with `advance_time`.
+    pub inline_rows: Option<u64>,
     /// The real time at the start of a replay. If set, the wall clock follows the stamps.
     pub replay_start_ms: Option<i64>,
 }
@@ -57,6 +59,7 @@ impl<'a> GraphOptions<'a> {
             prevents_late_results: false,
             complete_until: None,
             call_clock_ms: None,
+            inline_rows: None,
             replay_start_ms: None,
         }
     }
@@ -79,6 +82,7 @@ impl<'a> GraphOptions<'a> {
             .set(self.tracks_effects && cx.errors.has_dead_letters());
         cx.keeps_decoded.set(self.keeps_decoded);
         cx.merges_updates.set(self.merges_updates);
+        cx.time.inline_rows.set(self.inline_rows);
         cx.replay_start_ms.set(self.replay_start_ms);
         let could_be_late = graph.clocks.feeds_timed_operator() && !is_injected("HeldResultsThrottled");
         // A replay processes its input in batches. With an emit interval, results would depend on where a batch ends.

@@ -1,10 +1,10 @@
-//! Tests of graphs that run with the options of a replay.
+//! Tests of graphs that run with other options than the standalone ones.
 use super::{GraphOptions, GraphPart, Runner};
 use crate::prelude::*;
 
 /// No commit can happen during a record, so what a record deletes by itself bounds the memory.
 #[test]
-fn a_record_of_a_replay_leaves_most_of_a_large_expiry_to_the_time_hook() {
+fn a_record_leaves_most_of_a_large_expiry_to_the_time_hook() {
     let keys = 15_000_i64;
     let mut features = Rolling::named("card").grace(millis(0));
     let [spent] = features.sum("spent", [seconds(1)], |cents: &i64| *cents);
@@ -12,7 +12,7 @@ fn a_record_of_a_replay_leaves_most_of_a_large_expiry_to_the_time_hook() {
     let cards = builder.stream::<i64, i64>("in").group_by_key();
     cards.rolling(features, move |_, totals| totals[spent]).to("out");
     let options = GraphOptions {
-        replay_start_ms: Some(0),
+        inline_rows: Some(4_096),
         ..GraphOptions::standalone(GraphPart::All)
     };
     let runner = Runner::with_options(&builder.build().unwrap(), Handlers::default(), 0, options).unwrap();

@@ -25,8 +25,6 @@ use super::{
 
 /// The time limit for emitting due results while one record is processed. The time hook emits the remaining results.
 const INLINE_EMIT_BUDGET_MS: u64 = 200;
-/// The same limit in a replay, whose results must not depend on its speed. It can commit once the record is done.
-const INLINE_EMIT_BUDGET_ROWS: u32 = 4_096;
 
 /// Called after each emitted result. If it returns false, the remaining results wait for the next call.
 pub(crate) type HasTime<'a> = &'a mut dyn FnMut() -> bool;
@@ -262,6 +260,8 @@ pub(crate) struct TaskTime {
     pub(crate) emits_promptly: Cell<bool>,
     /// Whether an emission was interrupted. The task takes no input until it is complete.
     pub(crate) interrupted: Cell<bool>,
+    /// See `GraphOptions::inline_rows`.
+    pub(crate) inline_rows: Cell<Option<u64>>,
     /// The stream time, if the time hook has set it.
     advanced_stream_time: Cell<Option<i64>>,
     /// The highest time that the task has reached, although it has run work at an earlier one.
@@ -276,9 +276,9 @@ impl TaskContext {
         let (mut start, mut rows) = (None, 0);
         move || {
             let now = self.timer.now_ms();
-            rows += u32::from(self.replay_start_ms.get().is_some());
-            if now.saturating_sub(*start.get_or_insert(now)) > INLINE_EMIT_BUDGET_MS || rows >= INLINE_EMIT_BUDGET_ROWS
-            {
+            rows += 1;
+            let is_long = now.saturating_sub(*start.get_or_insert(now)) > INLINE_EMIT_BUDGET_MS;
+            if is_long || self.time.inline_rows.get().is_some_and(|limit| rows >= limit) {
                 self.time.interrupted.set(true);
             }
             !self.time.interrupted.get()

@@ -160,6 +160,7 @@ fn graph_options(complete_until: &CompleteUntil) -> GraphOptions<'_> {
         prevents_late_results: false,
         complete_until: Some(complete_until),
         call_clock_ms: None,
+        inline_rows: None,
         replay_start_ms: None,
     }
 }

@@ -315,6 +315,7 @@ fn graph_options<'a>(part: GraphPart<'a>, cx: &'a ThreadContext) -> GraphOptions
         prevents_late_results: true,
         complete_until: Some(&cx.complete_until),
         call_clock_ms: cx.clock.published_ms(),
+        inline_rows: None,
         replay_start_ms: None,
     }
 }
