@@ -48,6 +48,8 @@ pub(crate) enum Kind {
     Tasks,
     /// The same, and then the table `rows` is read through HTTP.
     Http,
+    /// An application replies to this many requests, each with its own ID. The other topic receives the replies.
+    Requests,
     /// An application with this many operators processes 1,000 records.
     Operators,
     /// A topology with this many operators is built ten times.

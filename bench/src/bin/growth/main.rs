@@ -94,13 +94,32 @@ impl Runner {
         Ok(topic)
     }
 
+    /// Returns a topic with requests, which have the time of their arrival.
+    fn requests(&mut self, shape: Shape, size: i64, partitions: i32) -> Result<String, BoxError> {
+        let topic = (self.broker).new_topic(partitions, &[("message.timestamp.type", "LogAppendTime")])?;
+        let mut writer = self.broker.cluster.writer::<i64, i64>(&topic, I64Serde, I64Serde)?;
+        for (key, value, _) in shape.records(size) {
+            let headers = Headers::new();
+            headers.add("kafka_correlationId", Some(&value.to_be_bytes()));
+            writer.send_with_headers(key, value, None, &headers)?;
+        }
+        writer.flush()?;
+        Ok(topic)
+    }
+
     fn run(&mut self, (case, job, shape): (usize, &Job, Shape), size: i64) -> Result<Cost, BoxError> {
         let (records, partitions) = (job.records(size), job.partitions(size));
-        let topics = [
-            self.input(None, shape, records, partitions)?,
-            self.input(Some(job.other), shape, records, partitions)?,
-            self.broker.new_topic(partitions, &[])?,
-        ];
+        let (input, other) = match job.kind {
+            Kind::Requests => (
+                self.requests(shape, records, partitions)?,
+                self.broker.new_topic(partitions, &[])?,
+            ),
+            _ => (
+                self.input(None, shape, records, partitions)?,
+                self.input(Some(job.other), shape, records, partitions)?,
+            ),
+        };
+        let topics = [input, other, self.broker.new_topic(partitions, &[])?];
         let (state, port, id) = (tempfile::tempdir()?, free_ports(1)?[0], self.broker.unique_name("app"));
         let (path, bootstrap) = (state.path().display().to_string(), self.broker.bootstrap());
         let settings = [

@@ -294,6 +294,15 @@ pub(crate) fn others() -> Vec<Job> {
             s.ones().map_values_async(call, Async::named("calls"))
         })
         .size(5_000),
+        job("requests", &[Hot, Spread], |s| {
+            let ones = s
+                .builder
+                .requests::<i64, i64>(s.topic, s.other_topic)
+                .map_values(|n| n.signum());
+            ones.reply();
+            ones
+        })
+        .kind(Kind::Requests),
         job("tasks", &[Burst], |s| rows(&s.ones().group_by_key().reduce(add)))
             .kind(Kind::Tasks)
             .size(200_000)
