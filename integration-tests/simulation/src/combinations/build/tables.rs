@@ -134,7 +134,14 @@ impl NodeBuilder<'_> {
 
     fn join_foreign(&self, is_left: bool) -> Option<Table> {
         let (left, right, algebra, store) = (self.table(0)?, self.table(1)?, self.algebra, self.store());
-        let (key, joined) = (|k: &i64, v: &i64| foreign_key(*k, *v), TableJoined::new());
+        let key = |k: &i64, v: &i64| foreign_key(*k, *v);
+        // Start-up could not tell an added join without a name from an earlier one between the same topics.
+        let earlier = (self.plan.earlier_nodes).filter(|count| *count <= self.built.len());
+        let mut earlier = self.plan.nodes.iter().take(earlier.unwrap_or(0));
+        let joined = match earlier.any(|node| matches!(node.op, Op::ForeignKey { .. })) {
+            true => TableJoined::named(self.name()),
+            false => TableJoined::new(),
+        };
         Some(match is_left {
             true => left.left_join_on_with(right, key, move |l, r| algebra.tag(*l, or_zero(r)), joined, store),
             false => left.join_on_with(right, key, move |l, r| algebra.add(*l, *r), joined, store),
