@@ -42,6 +42,10 @@ type OpenSink = Box<dyn FnOnce(&Topology, Option<&str>) -> Result<Box<dyn Sink>>
 /// waits for the slowest thread. With more threads than cores, the OS scheduler evens out their work.
 const SPARE_THREADS: usize = 4;
 
+fn cores() -> usize {
+    thread::available_parallelism().map_or(1, usize::from)
+}
+
 /// Runs a topology over finite inputs, without a broker.
 ///
 /// If the topology uses [`EventTime::ordered`](crate::prelude::EventTime::ordered), each output partition receives the
@@ -115,7 +119,7 @@ impl Replay {
             sinks: Vec::new(),
             output_files: Vec::new(),
             handlers: Handlers::default(),
-            threads: thread::available_parallelism().map_or(1, usize::from) + SPARE_THREADS,
+            threads: cores() + SPARE_THREADS,
             round_rows: usize::MAX,
             always_evicts: false,
             memory_bytes: 256 << 20,
@@ -375,6 +379,7 @@ impl Replay {
             databases,
             is_on_disk: is_on_disk && cfg!(feature = "rocksdb"),
             always_evicts: self.always_evicts,
+            turns: (0..cores()).map(|_| Mutex::default()).collect(),
             now_ms: Clock::new().now().wall_ms,
             disorder: Mutex::default(),
             directory,
