@@ -33,7 +33,11 @@ pub use self::{
     writer::Writer,
 };
 use crate::{
-    cluster::{Admin, Cluster, StartOffset, TopicInfo, internal::codes::THROTTLING_QUOTA_EXCEEDED},
+    cluster::{
+        Admin, Cluster, StartOffset, TopicInfo,
+        internal::codes::{INVALID_CONFIG, POLICY_VIOLATION, THROTTLING_QUOTA_EXCEEDED},
+    },
+    config::replicas,
     dsl::serde::{DefaultSerde, IntoSerde, Serde, SerdeContext},
     error::{Error, ErrorKind, Result},
 };
@@ -45,8 +49,10 @@ pub(crate) const REQUEST_TOPIC_CONFIGS: &[(&str, &str)] = &[("message.timestamp.
 
 /// Adds methods to every [`Cluster`] that create topics, and write and read typed records.
 pub trait ClusterExt: Cluster {
-    /// Creates any missing topics with this partition count and the default replication factor, and waits until they
-    /// are usable.
+    /// Creates any missing topics with this partition count, and waits until they are usable.
+    ///
+    /// A topic gets three replicas and `min.insync.replicas=2`, or two replicas on two brokers. With one broker, or if a policy
+    /// of the cluster refuses that, it gets the brokers' defaults.
     ///
     /// # Errors
     /// Fails if the cluster rejects a topic or does not respond within 30 s.
@@ -198,11 +204,19 @@ fn create_missing(mut admin: Box<dyn Admin>, names: &[&str], partitions: i32, co
     if missing.is_empty() {
         return Ok(());
     }
-    let info = |name: &String| TopicInfo::new(name, partitions, -1, configs);
-    let topics: Vec<TopicInfo> = missing.iter().map(info).collect();
+    let with_defaults = |name: &String| TopicInfo::new(name, partitions, -1, configs);
+    let mut topics = Vec::from_iter(missing.iter().map(with_defaults));
+    let mut chosen = replicas::default_replicas(&admin.replication(&[], TIMEOUT)?);
+    if let Some(count) = chosen {
+        topics.iter_mut().for_each(|topic| replicas::replicate(topic, count));
+    }
     while let Err(error) = admin.create_topics(&topics, TIMEOUT) {
-        if error.code != THROTTLING_QUOTA_EXCEEDED {
-            return Err(error.into());
+        match error.code {
+            THROTTLING_QUOTA_EXCEEDED => {}
+            INVALID_CONFIG | POLICY_VIOLATION if chosen.take().is_some() => {
+                topics = missing.iter().map(with_defaults).collect();
+            }
+            _ => return Err(error.into()),
         }
     }
     // Brokers learn of a topic shortly after the controller has created it.

@@ -6,6 +6,7 @@ mod load;
 mod memory;
 mod properties;
 mod registry;
+pub(crate) mod replicas;
 mod reserved;
 mod rules;
 mod streams;

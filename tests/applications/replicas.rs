@@ -1,4 +1,4 @@
-//! The replicas of internal topics.
+//! The replicas of internal topics, and of those that `create_topics` makes.
 
 use millstream::{
     cluster::{Cluster, TopicInfo, memory::MemoryClusterConfig},
@@ -45,6 +45,16 @@ fn assert_replicas(env: &TestEnv, expected: (usize, Option<&str>)) {
         .zip(in_sync)
     {
         assert_eq!((*replicas, in_sync.as_deref()), expected, "{topic}");
+    }
+}
+
+#[test]
+fn the_topics_of_a_program_survive_the_loss_of_a_broker() {
+    for (brokers, expected) in [(1, (1, None)), (2, (2, None)), (5, (3, Some("2")))] {
+        let env = site(brokers, 1);
+        env.cluster.create_topics(&["shop-a", "shop-b"], 2).unwrap();
+        env.cluster.create_request_topics(&["shop-requests"], 2).unwrap();
+        assert_replicas(&env, expected);
     }
 }
 

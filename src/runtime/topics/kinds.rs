@@ -2,7 +2,7 @@
 
 use crate::{
     cluster::{TopicInfo, internal::TopologyDescription},
-    config::StreamsConfig,
+    config::{StreamsConfig, replicas},
     dsl::{
         engine::InternalTopic,
         internal::{
@@ -21,8 +21,6 @@ pub(super) const RETENTION_BYTES: &str = "retention.bytes";
 pub(super) const LAG: &str = "min.compaction.lag.ms";
 pub(super) const TIMESTAMPS: &str = "message.timestamp.type";
 pub(super) const RECORD_BYTES: &str = "max.message.bytes";
-
-const MIN_IN_SYNC: &str = "min.insync.replicas";
 
 pub(super) type Configs = Vec<(String, String)>;
 
@@ -74,12 +72,8 @@ impl Topic {
         .replicated(config)
     }
 
-    /// With three replicas, a write needs two. It then survives the loss of any broker, and one broker may be down.
     fn replicated(mut self, config: &StreamsConfig) -> Self {
-        self.info.replication_factor = config.replicas();
-        if self.info.replication_factor == 3 && self.setting(MIN_IN_SYNC).is_none() {
-            self.info.configs.push((MIN_IN_SYNC.to_owned(), "2".to_owned()));
-        }
+        replicas::replicate(&mut self.info, config.replicas());
         self
     }
 

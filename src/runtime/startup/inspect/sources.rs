@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use crate::{
     cluster::Admin,
-    config::StreamsConfig,
+    config::{StreamsConfig, replicas},
     dsl::topology::Topology,
     error::{Error, ErrorKind, Result},
     runtime::{
@@ -79,13 +79,8 @@ fn check_copartitioned(topology: &Topology, counts: &[(String, i32)]) -> Result<
 }
 
 /// Returns the replicas of new internal topics if `replication_factor` is not set, or `None` for the brokers' default.
-///
-/// That default is one in Apache Kafka, so it is used only with a single broker. Stopped brokers are not listed, but the
-/// replicas of the sources still show them. A cluster whose sources all have more than three replicas may need that many.
 pub(crate) fn default_replicas(admin: &mut dyn Admin, sources: &[String]) -> AttemptResult<Option<i16>> {
-    let found = admin.replication(sources, REQUEST_TIMEOUT)?;
-    let of_sources = || found.replicas.iter().map(|(_, replicas)| *replicas);
-    let usual = of_sources().fold(found.brokers, usize::max).min(3);
-    let replicas = usual.max(of_sources().min().unwrap_or(0));
-    Ok(i16::try_from(replicas).ok().filter(|replicas| *replicas > 1))
+    Ok(replicas::default_replicas(
+        &admin.replication(sources, REQUEST_TIMEOUT)?,
+    ))
 }
