@@ -262,7 +262,7 @@ impl TransactionLimit {
             let expires_at = now.saturating_add(self.timeout.saturating_mul(EXPIRY_TIMEOUTS));
             if self.expires_at.replace(expires_at).is_none() {
                 tracing::info!(
-                    "a commit was slow; limiting the size of transactions, in case a quota throttles the producer"
+                    "a commit was slow, as during a failover or under a quota; limiting the size of transactions for a while"
                 );
             }
         } else if self.expires_at.take_if(|expires_at| *expires_at <= now).is_some() {

@@ -100,6 +100,11 @@ impl Activity {
         (self.active_at).map(|at| at.saturating_add(self.wait).saturating_sub(self.resumed.0))
     }
 
+    /// Whether the wait had passed at the last check. Only a lookup of the end offset is then missing, as during an outage.
+    pub(super) fn has_stalled(&self) -> bool {
+        self.idle_from() <= Some(self.checked_at)
+    }
+
     /// Returns the new [`idle_from`](Self::idle_from). The partition has reached `newest_ms`, and promised `complete_ms`.
     pub(super) fn check(
         &mut self,

@@ -270,6 +270,7 @@ impl Watermark {
             State::Advancing | State::Sorting => (bound.map_or(idle, Awaited::Bound), until),
             State::Loading => (Awaited::Snapshot(self.rules.snapshot_ms.unwrap_or(0)), None),
             State::Rereading => (Awaited::End, None),
+            State::Behind { .. } if self.activity.has_stalled() => (bound.map_or(idle, Awaited::Bound), until),
             State::Behind { .. } => (Awaited::LaggingPartition, until),
             State::Reported => (Awaited::Application, None),
         }
@@ -340,7 +341,8 @@ impl Watermark {
 
     /// Returns the partition's time, if it has delayed results for long enough to be reported.
     pub(crate) fn long_behind_at_ms(&self) -> Option<i64> {
-        matches!(self.state, State::Behind { since_ms } if self.wall_ms - since_ms > FAR_BEHIND_MS).then_some(self.time)
+        let is_long = matches!(self.state, State::Behind { since_ms } if self.wall_ms - since_ms > FAR_BEHIND_MS);
+        (is_long && !self.activity.has_stalled()).then_some(self.time)
     }
 
     /// Returns the time up to which it is too late to sort a record.

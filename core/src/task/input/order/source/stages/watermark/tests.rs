@@ -103,6 +103,19 @@ fn sorted_partition_is_awaited_for_its_bound_and_while_it_rereads() {
 }
 
 #[test]
+fn quiet_partition_is_not_reported_as_behind_while_its_end_cannot_be_looked_up() {
+    let mut watermark = watermark(None);
+    watermark.pass(NOW_MS);
+    for seconds in 1..100 {
+        watermark.set_wall_clock(NOW_MS + 60_000 + 1_000 * i64::from(seconds));
+        watermark.check_idleness(&looked_up(WAIT), false, seconds * WAIT);
+        watermark.apply_horizon((NOW_MS + 60_000, 1), 1, None);
+        assert_eq!(watermark.long_behind_at_ms(), None, "{seconds}");
+    }
+    assert_eq!(watermark.waits_for(), (IDLE, Some(2 * WAIT)));
+}
+
+#[test]
 fn partition_is_reported_after_it_has_been_far_behind_for_long() {
     let mut watermark = watermark(None);
     let mut step = |time, wall_ms| {
