@@ -140,3 +140,32 @@ fn the_matches_of_a_hot_key_are_read_in_pages() -> Result<(), Box<dyn Error>> {
     assert!(held < 16 << 20, "{held} bytes");
     Ok(())
 }
+
+/// Returns the allocations of the record that makes 1,000 keys expire, each of which has had one record.
+fn allocations_of_expiry(has_distinct: bool) -> Result<u64, Box<dyn Error>> {
+    let mut features = Rolling::named("card").grace(millis(0));
+    let [spent] = features.sum("spent", [seconds(1)], |cents: &i64| *cents);
+    if has_distinct {
+        _ = features.distinct("amounts", [seconds(1)], |_| None::<i64>);
+    }
+    let builder = StreamsBuilder::exact();
+    let cards = builder.stream::<i64, i64>("in").group_by_key();
+    cards.rolling(features, move |_, totals| totals[spent]).to("out");
+    let driver = TopologyTestDriver::new(&builder.build()?)?;
+    (0..1_000_i64).try_for_each(|card| driver.pipe_at("in", card, 1_i64, 0))?;
+    let mut result = Ok(());
+    let allocated = allocation_counter::measure(|| result = driver.pipe_at("in", -1_i64, 1_i64, 50_000));
+    result?;
+    Ok(allocated.count_total)
+}
+
+/// A key with distinct values may have further rows, so its expiry scans them.
+#[test]
+fn a_rolling_key_with_one_row_expires_without_a_scan() -> Result<(), Box<dyn Error>> {
+    let (plain, scanned) = (allocations_of_expiry(false)?, allocations_of_expiry(true)?);
+    assert!(
+        plain + 3_000 <= scanned,
+        "{plain} allocations, and {scanned} with a scan"
+    );
+    Ok(())
+}

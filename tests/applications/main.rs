@@ -30,6 +30,7 @@ mod foreign_key_deletions;
 mod get_many;
 mod global_dead_letters;
 mod global_tables;
+mod hot_keys;
 mod http;
 mod http_access;
 mod internal_topics;

@@ -207,10 +207,19 @@ async fn two_hundred_final_windows_on_one_source_run_and_restart() {
 }
 
 #[tokio::test]
+async fn the_most_final_windows_that_start_up_accepts_can_commit() {
+    let mut env = TestEnv::new(&["in", "out"], 1);
+    env.deadline += minutes(2);
+    env.write("in", [4, 3, 2].map(|hours_ago| ("ann", 1, ago(hours_ago * HOUR))));
+    env.run(many_windows(&StreamsBuilder::exact(), 254)).await.unwrap();
+    assert_eq!(env.read("out").len(), 2 * 254);
+}
+
+#[tokio::test]
 async fn start_up_rejects_a_topology_whose_offset_metadata_would_not_fit() {
     let mut env = TestEnv::new(&["in", "out"], 1);
     env.deadline += minutes(2);
-    let topology = many_windows(&StreamsBuilder::exact(), 260);
+    let topology = many_windows(&StreamsBuilder::exact(), 255);
     let started = env.app().start_on(env.cluster.clone(), topology).await;
     let error = started.err().unwrap().to_string();
     assert!(error.contains("offset.metadata.max.bytes is 4096"), "{error}");
