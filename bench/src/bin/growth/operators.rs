@@ -48,6 +48,15 @@ fn rules(s: &Sources<'_>) -> Stream {
     })
 }
 
+/// Each step has four operators: it changes the key, and joins a table of its own.
+fn chained_joins(s: &Sources<'_>) -> Stream {
+    (0..s.size / 4).fold(s.ones(), |stream, step| {
+        let rates = s.builder.table::<i64, i64>(format!("rates-{step}").as_str());
+        let rekeyed = stream.select_key(|key, _| key + 1);
+        rekeyed.left_join(&rates, |n, _| *n)
+    })
+}
+
 fn many_windows(s: &Sources<'_>) -> Stream {
     let ones = s.ones().group_by_key();
     let counts = (0..s.size.unsigned_abs()).map(|n| {
@@ -323,6 +332,10 @@ pub(crate) fn others() -> Vec<Job> {
             .size(500)
             .table(),
         job("build()", &[Spread], rules)
+            .kind(Kind::Build)
+            .size(50)
+            .total(|_, _| 1_000),
+        job("build(), joins", &[Spread], chained_joins)
             .kind(Kind::Build)
             .size(50)
             .total(|_, _| 1_000),
