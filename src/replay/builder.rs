@@ -38,12 +38,11 @@ const MIN_MEMORY_BYTES: usize = 1 << 20;
 /// Opens an output, given the topology and the dead-letter topic.
 type OpenSink = Box<dyn FnOnce(&Topology, Option<&str>) -> Result<Box<dyn Sink>> + Send>;
 
-/// By default, a replay runs this many more threads than there are cores. The threads work in steps, and each step
-/// waits for the slowest thread. With more threads than cores, the OS scheduler evens out their work.
-const SPARE_THREADS: usize = 4;
-
-fn cores() -> usize {
-    thread::available_parallelism().map_or(1, usize::from)
+/// The threads work in steps, and each step waits for the slowest. With more threads than cores, the OS scheduler evens out
+/// their work. But each further thread shrinks the row cache that a task can borrow in a long round.
+fn default_threads() -> usize {
+    let cores = thread::available_parallelism().map_or(1, usize::from);
+    cores + (cores / 2).min(4)
 }
 
 /// Runs a topology over finite inputs, without a broker.
@@ -119,7 +118,7 @@ impl Replay {
             sinks: Vec::new(),
             output_files: Vec::new(),
             handlers: Handlers::default(),
-            threads: cores() + SPARE_THREADS,
+            threads: default_threads(),
             round_rows: usize::MAX,
             always_evicts: false,
             memory_bytes: 256 << 20,
@@ -182,8 +181,8 @@ impl Replay {
         self
     }
 
-    /// Sets the maximum number of threads that run tasks. Each input and output has an additional thread. Default: four
-    /// more than the number of cores.
+    /// Sets the maximum number of threads that run tasks. Each input and output has an additional thread. Default: half as
+    /// many again as there are cores, but at most four more.
     ///
     /// Tasks process the input in parallel, in *rounds* of about 2 MiB. No row may overtake the results of an earlier
     /// one, so a cycle in the topology limits the replay to one row at a time.
@@ -379,7 +378,6 @@ impl Replay {
             databases,
             is_on_disk: is_on_disk && cfg!(feature = "rocksdb"),
             always_evicts: self.always_evicts,
-            turns: (0..cores()).map(|_| Mutex::default()).collect(),
             now_ms: Clock::new().now().wall_ms,
             disorder: Mutex::default(),
             directory,

@@ -3,7 +3,7 @@
 //!
 //! At first, rounds are short and stay in memory, and the row cache is divided among all tasks. If the working set
 //! outgrows the cache, nearly every read goes to RocksDB. The replay then switches to long rounds, which are buffered
-//! on disk. In a long round, each task in turn borrows one core's share of the cache. A task thus reads and writes each
+//! on disk. In a long round, each task in turn borrows the whole cache of its thread. A task thus reads and writes each
 //! store row once per round, instead of once per record.
 
 /// The size of a round, or the size limit at which a round ends.

@@ -69,8 +69,6 @@ pub(super) struct Resources {
     pub(super) databases: usize,
     pub(super) is_on_disk: bool,
     pub(super) always_evicts: bool,
-    /// One for each core. A task holds one during a long round, so that fewer tasks share the row cache than there are threads.
-    pub(super) turns: Vec<Mutex<()>>,
     /// The wall-clock time at which the replay started.
     pub(super) now_ms: i64,
     /// A task adds its records when it is closed.
@@ -82,16 +80,6 @@ pub(super) struct Resources {
 impl Resources {
     pub(super) fn disorder(&self) -> MutexGuard<'_, DisorderLog> {
         self.disorder.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    /// Waits until a task may run its long round. Returns its turn, and how many tasks can have one at once.
-    pub(super) fn await_turn(&self, task: usize, threads: usize) -> (Option<MutexGuard<'_, ()>>, usize) {
-        // A task that waits for async calls needs no core.
-        if threads <= self.turns.len() || self.calls.is_some() {
-            return (None, threads);
-        }
-        let turn = self.turns[task % self.turns.len()].lock();
-        (Some(turn.unwrap_or_else(PoisonError::into_inner)), self.turns.len())
     }
 
     /// Returns the part of a budget for the stores of one task.

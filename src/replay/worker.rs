@@ -159,23 +159,20 @@ impl<'a> Worker<'a> {
         else {
             unreachable!("the task was just opened")
         };
-        let resources = self.resources;
-        let (_turn, sharing) = match job.is_long {
-            true => resources.await_turn(job.task, self.threads),
-            false => (None, resources.databases),
-        };
         for batch in job.batches {
             let input = topics.iter().take_while(|topic| **topic != batch.topic).count();
             batch
                 .rows
                 .for_each(|row| task.receive(input, row.stamp(), row.writer(), row.record()))?;
         }
+        let (resources, threads) = (self.resources, self.threads);
         if job.is_long {
             // A row cache also holds the uncommitted rows, so the task receives both budgets.
             let bytes = MemoryShare::RowCaches.bytes_of(resources.memory_bytes)
                 + MemoryShare::Uncommitted.bytes_of(resources.memory_bytes);
-            task.graph().state().lend_row_cache(bytes / sharing);
+            task.graph().state().lend_row_cache(bytes / threads);
         }
+        let sharing = if job.is_long { threads } else { resources.databases };
         let host = Host {
             wait: &|| thread::park_timeout(CALL_WAIT),
             must_commit: &|graph| resources.must_commit(graph, sharing),
