@@ -49,7 +49,7 @@ enum Child {
 }
 
 fn cases() -> Vec<(Job, Shape)> {
-    use operators::{aggregations, joins, others, windows};
+    use operators::{aggregations, joins, others, windows, without_broker};
     let jobs = [
         aggregations(),
         windows(),
@@ -57,6 +57,7 @@ fn cases() -> Vec<(Job, Shape)> {
         stores::collections(),
         stores::plain(),
         others(),
+        without_broker(),
     ]
     .concat();
     let of_job = |job: Job| job.shapes.iter().map(move |shape| (job, *shape));

@@ -331,6 +331,11 @@ pub(crate) fn others() -> Vec<Job> {
             .kind(Kind::Http)
             .size(500)
             .table(),
+    ]
+}
+
+pub(crate) fn without_broker() -> Vec<Job> {
+    vec![
         job("build()", &[Spread], rules)
             .kind(Kind::Build)
             .size(50)
