@@ -120,9 +120,9 @@ impl HeaderSource for RawRow<'_> {
         self.headers().count()
     }
 
-    fn read_into(&self, headers: &Headers) {
+    fn visit(&self, f: &mut dyn FnMut(&str, Option<&[u8]>)) {
         self.headers()
-            .for_each(|(name, value)| headers.add(&String::from_utf8_lossy(name), value));
+            .for_each(|(name, value)| f(&String::from_utf8_lossy(name), value));
     }
 }
 

@@ -21,7 +21,7 @@ use super::{
 use crate::{
     clock::millis,
     dsl::{
-        engine::{Handlers, HeaderSource, ProcessError, RawHeaders, RawRecord, TopicRef},
+        engine::{Handlers, ProcessError, RawHeaders, RawRecord, TopicRef},
         internal::{GraphPart, NoOutput, SourceIndex, Stamp, TaskEnvironment, TaskGraph},
         prelude::Headers,
         serde::{SerdeContext, SerdeError},
@@ -385,18 +385,8 @@ impl SerializedRow {
             value: self.value.0.then_some(&self.value.1[..]),
             timestamp: self.timestamp,
             offset: -1,
-            headers: RawHeaders::Lazy(self),
+            headers: RawHeaders::Lazy(&self.headers),
         }
-    }
-}
-
-impl HeaderSource for SerializedRow {
-    fn len(&self) -> usize {
-        self.headers.len()
-    }
-
-    fn read_into(&self, headers: &Headers) {
-        self.headers.for_each(|name, value| headers.add(name, value));
     }
 }
 

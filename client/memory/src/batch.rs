@@ -2,7 +2,7 @@
 use std::{cell::Cell, sync::Arc};
 
 use millstream_cluster::internal::{ProducerRecord, RecordBatch};
-use millstream_record::{HeaderSource, Headers, RawHeaders, RawRecord};
+use millstream_record::{HeaderSource, RawHeaders, RawRecord};
 
 /// The length or index that represents null.
 const NULL: u32 = u32::MAX;
@@ -37,9 +37,9 @@ impl HeaderSource for StoredHeaders {
         self.0.len()
     }
 
-    fn read_into(&self, headers: &Headers) {
+    fn visit(&self, f: &mut dyn FnMut(&str, Option<&[u8]>)) {
         for (key, value) in &self.0 {
-            headers.add(key, value.as_deref());
+            f(key, value.as_deref());
         }
     }
 }

@@ -141,8 +141,18 @@ pub trait HeaderSource {
     fn is_empty(&self) -> bool {
         self.len() == 0
     }
-    /// Appends all headers to `headers`.
-    fn read_into(&self, headers: &Headers);
+    /// Calls `f` with each header, in order.
+    fn visit(&self, f: &mut dyn FnMut(&str, Option<&[u8]>));
+}
+
+impl HeaderSource for Headers {
+    fn len(&self) -> usize {
+        self.len()
+    }
+
+    fn visit(&self, f: &mut dyn FnMut(&str, Option<&[u8]>)) {
+        self.for_each(f);
+    }
 }
 
 impl RawHeaders<'_> {
@@ -152,10 +162,14 @@ impl RawHeaders<'_> {
         if !headers.is_empty() {
             headers.clear();
         }
-        if let Self::Lazy(source) = self
-            && !source.is_empty()
-        {
-            source.read_into(headers);
+        self.for_each(|name, value| headers.add(name, value));
+    }
+
+    /// Calls `f` with each header, in order, without copying any.
+    #[inline]
+    pub fn for_each(&self, mut f: impl FnMut(&str, Option<&[u8]>)) {
+        if let Self::Lazy(source) = self {
+            source.visit(&mut f);
         }
     }
 }

@@ -13,7 +13,7 @@ use std::{
 use crate::{
     cluster::{TaskId, TopicPartition, internal::RecordBatch},
     dsl::{
-        engine::{Handlers, HeaderSource, ProcessError, ProcessErrorKind, RawHeaders, RawRecord},
+        engine::{Handlers, ProcessError, ProcessErrorKind, RawHeaders, RawRecord},
         internal::{
             Collector, CollectorError, GraphOptions, GraphPart, OutgoingRecord, SinkTopic, SourceIndex,
             TaskEnvironment, TaskGraph,
@@ -140,16 +140,6 @@ struct Change {
     headers: Headers,
 }
 
-impl HeaderSource for Change {
-    fn len(&self) -> usize {
-        self.headers.len()
-    }
-
-    fn read_into(&self, headers: &Headers) {
-        self.headers.for_each(|key, value| headers.add(key, value));
-    }
-}
-
 struct Changes(Vec<Change>);
 
 impl RecordBatch for Changes {
@@ -165,7 +155,7 @@ impl RecordBatch for Changes {
             value: change.and_then(|c| c.value.as_deref()),
             timestamp: change.map_or(-1, |c| c.timestamp),
             offset: change.map_or(-1, |c| c.offset),
-            headers: change.map_or(RawHeaders::None, |c| RawHeaders::Lazy(c)),
+            headers: change.map_or(RawHeaders::None, |c| RawHeaders::Lazy(&c.headers)),
         }
     }
 }

@@ -4,7 +4,7 @@ use std::rc::Rc;
 
 use millstream_state::Headers;
 
-use crate::engine::{HeaderSource, RawHeaders, RawRecord, SourceIndex, Stamp, TaskGraph, copy_into};
+use crate::engine::{RawHeaders, RawRecord, SourceIndex, Stamp, TaskGraph, copy_into};
 use crate::topology::java_hash::java_partition_order;
 
 /// A record as it is piped, borrowed from the caller.
@@ -41,18 +41,9 @@ impl<'a> PipedRecord<'a> {
             headers: if self.headers.is_empty() {
                 RawHeaders::None
             } else {
-                RawHeaders::Lazy(self)
+                RawHeaders::Lazy(self.headers)
             },
         })
-    }
-}
-
-impl HeaderSource for PipedRecord<'_> {
-    fn len(&self) -> usize {
-        self.headers.len()
-    }
-    fn read_into(&self, headers: &Headers) {
-        self.headers.for_each(|name, value| headers.add(name, value));
     }
 }
 

@@ -9,7 +9,6 @@ use std::{
 
 use millstream::{
     cluster::{Admin, Cluster, ClusterError, ErrorClass, Isolation, Result, StartOffset, TopicInfo, TopicPartition},
-    dsl::engine::RawHeaders,
     internal::cluster::{
         Consumer, ConsumerConfig, Fetched, GroupClient, GroupRequest, GroupResponse, Producer, ProducerConfig,
         ProducerRecord, RecordBatch, Sent, Step, Waker,
@@ -174,11 +173,9 @@ fn copy_records(batch: &dyn RecordBatch, into: &mut Vec<ConsumedRecord>) {
     for index in 0..batch.len() {
         let record = batch.get(index);
         let mut headers = Vec::new();
-        if let RawHeaders::Lazy(source) = record.headers {
-            let decoded = Default::default();
-            source.read_into(&decoded);
-            decoded.for_each(|key, value| headers.push((key.to_owned(), value.map(<[u8]>::to_vec))));
-        }
+        record
+            .headers
+            .for_each(|key, value| headers.push((key.to_owned(), value.map(<[u8]>::to_vec))));
         into.push(ConsumedRecord {
             offset: record.offset,
             timestamp: record.timestamp,

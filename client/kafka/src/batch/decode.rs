@@ -1,6 +1,6 @@
 //! Zero-copy record decoding: locates the fields of each record in the batch buffer.
 use bytes::Bytes;
-use millstream_record::{HeaderSource, Headers};
+use millstream_record::HeaderSource;
 
 /// A sentinel. As `key_len` or `value_len` it means null. As `RecordLocation::headers` it means no headers.
 pub(crate) const NULL: u32 = u32::MAX;
@@ -136,10 +136,10 @@ impl HeaderSource for RecordHeaders {
         self.count
     }
 
-    fn read_into(&self, headers: &Headers) {
+    fn visit(&self, f: &mut dyn FnMut(&str, Option<&[u8]>)) {
         let mut rest = &self.bytes[..];
         while let Some((name, value)) = header(&mut rest) {
-            headers.add(&String::from_utf8_lossy(name), value);
+            f(&String::from_utf8_lossy(name), value);
         }
     }
 }

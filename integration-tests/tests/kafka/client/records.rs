@@ -75,7 +75,7 @@ fn record_round_trips_unchanged() {
         }
         let received = Headers::new();
         if let RawHeaders::Lazy(source) = record.headers {
-            source.read_into(&received);
+            record.headers.read_into(&received);
             assert_eq!(source.len(), received.len());
         }
         assert_eq!(received.to_vec(), sent.map(Headers::to_vec).unwrap_or_default());

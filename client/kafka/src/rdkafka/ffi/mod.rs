@@ -20,7 +20,7 @@ use std::{
 };
 
 use millstream_cluster::internal::{Throttling, Waker};
-use millstream_record::{HeaderSource, Headers, RawHeaders, RawRecord};
+use millstream_record::{HeaderSource, RawHeaders, RawRecord};
 use rdkafka_sys::{self as sys, rd_kafka_type_t as Kind};
 
 use super::{deliveries::Deliveries, outstanding::OutstandingRequests};
@@ -657,18 +657,18 @@ impl HeaderSource for Message {
             .map_or(0, |headers| unsafe { sys::rd_kafka_header_cnt(headers.as_ptr()) })
     }
 
-    fn read_into(&self, target: &Headers) {
+    fn visit(&self, f: &mut dyn FnMut(&str, Option<&[u8]>)) {
         let Some(headers) = self.headers() else { return };
         for index in 0.. {
             let (mut name, mut value, mut size) = (ptr::null(), ptr::null(), 0);
-            // SAFETY: the headers belong to the live message; name and value live as long as they do, and are copied
-            // before the next call. An index past the end gives an error.
+            // SAFETY: the headers belong to the live message; name and value live as long as they do. An index
+            // past the end gives an error.
             unsafe {
                 let found = sys::rd_kafka_header_get_all(headers.as_ptr(), index, &mut name, &mut value, &mut size);
                 if found as i32 != 0 {
                     return;
                 }
-                target.add(&text(name), bytes(value, size));
+                f(&text(name), bytes(value, size));
             }
         }
     }

@@ -7,7 +7,7 @@ use std::{
 };
 
 use millstream_cluster::internal::{ProducerRecord, Throttling, TopicHandle, Waker};
-use millstream_record::{HeaderSource, Headers};
+use millstream_record::Headers;
 use rdkafka_sys::{self as sys, rd_kafka_type_t as Kind};
 
 use super::{Handle, INVALID_ARG, Message, PartitionList, RawError, Result, Shared, c_string, check, describe};
@@ -37,7 +37,7 @@ pub(super) extern "C" fn on_delivery(
             error.write(0);
             let borrowed = ManuallyDrop::new(Message(message));
             let (record, headers) = (borrowed.record(), Headers::new());
-            borrowed.read_into(&headers);
+            record.headers.read_into(&headers);
             let mut record = ProducerRecord::new(TopicHandle(topic), partition, record.key, record.value)
                 .with_timestamp(record.timestamp);
             record.headers = Some(&headers);

@@ -8,7 +8,6 @@ use crate::{
         engine::{HeaderSource, RawHeaders, RawRecord},
         internal::Stamp,
     },
-    state::Headers,
     task::format::metadata::take,
 };
 
@@ -68,9 +67,9 @@ impl HeaderSource for QueuedRecord<'_> {
         self.headers().count()
     }
 
-    fn read_into(&self, headers: &Headers) {
+    fn visit(&self, f: &mut dyn FnMut(&str, Option<&[u8]>)) {
         self.headers()
-            .for_each(|(name, value)| headers.add(&String::from_utf8_lossy(name), value));
+            .for_each(|(name, value)| f(&String::from_utf8_lossy(name), value));
     }
 }
 
@@ -169,9 +168,11 @@ pub(super) fn encode<'a>(
     record: &RawRecord<'_>,
     buffer_for: impl FnOnce(usize) -> io::Result<&'a mut Vec<u8>>,
 ) -> io::Result<()> {
-    let headers = pack(record.headers);
-    let parts = [record.key, record.value, Some(&headers[..])];
-    let bytes = FIXED_BYTES + parts.iter().flatten().map(|part| part.len()).sum::<usize>();
+    let mut header_bytes = 0;
+    (record.headers)
+        .for_each(|name, value| header_bytes += 2 * size_of::<u32>() + name.len() + value.map_or(0, <[u8]>::len));
+    let parts = [record.key, record.value];
+    let bytes = FIXED_BYTES + header_bytes + parts.iter().flatten().map(|part| part.len()).sum::<usize>();
     let out = buffer_for(bytes)?;
     out.reserve(bytes);
     out.extend_from_slice(&stamp.to_bits().to_ne_bytes());
@@ -180,6 +181,11 @@ pub(super) fn encode<'a>(
     for part in parts {
         write_part(part, out);
     }
+    out.extend_from_slice(&(header_bytes as u32).to_ne_bytes());
+    record.headers.for_each(|name, value| {
+        write_part(Some(name.as_bytes()), out);
+        write_part(value, out);
+    });
     Ok(())
 }
 
@@ -206,20 +212,6 @@ pub(super) fn decode(encoded: &[u8]) -> Option<QueuedRecord<'_>> {
         headers: read_part(rest)??,
         bytes: encoded.len() - rest.len(),
     })
-}
-
-#[inline]
-fn pack(raw: RawHeaders<'_>) -> Vec<u8> {
-    let mut packed = Vec::new();
-    if let RawHeaders::Lazy(source) = raw {
-        let headers = Headers::new();
-        source.read_into(&headers);
-        headers.for_each(|name, value| {
-            write_part(Some(name.as_bytes()), &mut packed);
-            write_part(value, &mut packed);
-        });
-    }
-    packed
 }
 
 #[inline]

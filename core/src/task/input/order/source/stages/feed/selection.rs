@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use crate::{
     cluster::internal::RecordBatch,
     dsl::{
-        engine::{HeaderSource, RawHeaders, RawRecord},
+        engine::{RawHeaders, RawRecord},
         internal::{IntoOrdered, following::Correction},
     },
     state::Headers,
@@ -17,22 +17,10 @@ pub(super) struct Selection {
     is_journal: bool,
     kept: Kept,
     /// The headers of the tombstones in a journal, by index.
-    tombstones: BTreeMap<usize, OriginalHeaders>,
+    tombstones: BTreeMap<usize, Headers>,
 }
 
 type Kept = Vec<(usize, Correction<Option<Vec<u8>>>)>;
-
-struct OriginalHeaders(Headers);
-
-impl HeaderSource for OriginalHeaders {
-    fn len(&self) -> usize {
-        self.0.len()
-    }
-
-    fn read_into(&self, headers: &Headers) {
-        self.0.for_each(|name, value| headers.add(name, value));
-    }
-}
 
 impl Selection {
     pub(super) fn new(fetched: Box<dyn RecordBatch>, is_journal: bool, kept: Kept) -> Self {
@@ -46,7 +34,7 @@ impl Selection {
                 let headers = Headers::new();
                 entry.headers.read_into(&headers);
                 headers.remove(TRAILER);
-                (index, OriginalHeaders(headers))
+                (index, headers)
             });
         Self {
             tombstones: tombstones.into_map(),
