@@ -380,7 +380,7 @@ impl Database for RocksDatabase {
         out.clear();
         let value = self
             .database
-            .get_pinned_cf_opt(self.family(family)?, key, &self.indexes.lookup_options(family))
+            .get_pinned_cf_opt(self.family(family)?, key, self.indexes.lookup_options(family))
             .map_err(|error| self.error(&error))?;
         if let Some(value) = &value {
             out.extend_from_slice(value);
@@ -393,7 +393,7 @@ impl Database for RocksDatabase {
         let Ok(family) = self.family(family) else { return };
         for (index, value) in self
             .database
-            .batched_multi_get_cf_opt(family, keys, false, &options)
+            .batched_multi_get_cf_opt(family, keys, false, options)
             .iter()
             .enumerate()
         {

@@ -339,6 +339,7 @@ impl<K: 'static, V: 'static, KO: 'static, VO: 'static, VR: 'static> JoinParts<K,
                 foreign_key_serde: includes_foreign_key.then(|| parts.foreign_key.clone()),
                 router: Router::open(scope, first_route.as_ref()),
                 response: RefCell::default(),
+                key_buffer: RefCell::default(),
             }))
         });
         writer.add_processor(

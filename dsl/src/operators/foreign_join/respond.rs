@@ -127,6 +127,7 @@ pub(super) struct RespondToSubscription<KO, VO> {
     pub(super) foreign_key_serde: Option<SharedSerde<KO>>,
     pub(super) router: Router,
     pub(super) response: RefCell<SubscriptionResponse>,
+    pub(super) key_buffer: RefCell<Vec<u8>>,
 }
 
 impl<KO: 'static, VO: 'static> RespondToSubscription<KO, VO> {
@@ -134,7 +135,7 @@ impl<KO: 'static, VO: 'static> RespondToSubscription<KO, VO> {
         let Some(serde) = &self.foreign_key_serde else {
             return Ok(None);
         };
-        let mut bytes = Vec::new();
+        let mut bytes = self.key_buffer.borrow_mut();
         // The row of a cancelled subscription has no foreign key any more.
         let key = record
             .key

@@ -41,6 +41,8 @@ pub(super) struct BlockCache {
     /// The size that the indexes and filters of all key-value stores would have if they were whole.
     index_bytes: AtomicUsize,
     has_room_for_indexes: AtomicBool,
+    /// The options of a lookup that does not fill the cache, and of one that does.
+    lookup_options: [ReadOptions; 2],
 }
 
 impl BlockCache {
@@ -51,6 +53,11 @@ impl BlockCache {
             capacity,
             index_bytes: AtomicUsize::new(0),
             has_room_for_indexes: AtomicBool::new(true),
+            lookup_options: [false, true].map(|fills| {
+                let mut options = ReadOptions::default();
+                options.fill_cache(fills);
+                options
+            }),
         })
     }
 
@@ -120,15 +127,13 @@ impl IndexShare {
     }
 
     /// Evicting a block for one row costs more than it saves, because hot rows are in the row cache.
-    pub(super) fn lookup_options(&self, family: usize) -> ReadOptions {
-        let (cache, mut options) = (&self.cache, ReadOptions::default());
-        options.fill_cache(
-            cache.layout() == FileLayout::Partitioned
-                || !self.families.contains(&family)
-                || self.lookups.fetch_add(1, Relaxed).is_multiple_of(LOOKUPS_PER_FILL)
-                || cache.cache.get_usage() < cache.capacity / 8 * 7,
-        );
-        options
+    pub(super) fn lookup_options(&self, family: usize) -> &ReadOptions {
+        let cache = &self.cache;
+        let fills = cache.layout() == FileLayout::Partitioned
+            || !self.families.contains(&family)
+            || self.lookups.fetch_add(1, Relaxed).is_multiple_of(LOOKUPS_PER_FILL)
+            || cache.cache.get_usage() < cache.capacity / 8 * 7;
+        &cache.lookup_options[usize::from(fills)]
     }
 }
 

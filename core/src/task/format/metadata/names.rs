@@ -74,8 +74,8 @@ pub(super) fn hashed(letter: u8, hash: u32) -> String {
 
 pub(super) fn letter_and_hash(name: &str) -> Option<(u8, u32)> {
     let (letter, hash) = name.strip_prefix(SHORT_PREFIX)?.split_at_checked(1)?;
-    let (letter, hash) = (letter.bytes().next()?, u32::from_str_radix(hash, 16).ok()?);
-    (hashed(letter, hash) == name).then_some((letter, hash))
+    let is_as_written = hash.len() == 8 && hash.bytes().all(|digit| matches!(digit, b'0'..=b'9' | b'a'..=b'f'));
+    is_as_written.then_some((letter.bytes().next()?, u32::from_str_radix(hash, 16).ok()?))
 }
 
 pub(super) fn clock_part(name: &str) -> Option<(ClockPart, u32)> {
@@ -100,7 +100,7 @@ pub(super) fn word_length(index: usize) -> usize {
 
 pub(super) fn word_index(name: &str) -> Option<usize> {
     let index = usize::from(name.strip_prefix(SHORT_PREFIX)?.parse::<u16>().ok()?);
-    (word(index) == name).then_some(index)
+    (word_length(index) == name.len()).then_some(index)
 }
 
 /// Replaces the name of a processor by its hash.
@@ -128,7 +128,17 @@ pub(super) fn stored_as(name: &str) -> [String; 3] {
 
 #[cfg(test)]
 mod tests {
-    use super::{hashed, word};
+    use super::{hashed, letter_and_hash, word, word_index};
+
+    #[test]
+    fn only_the_written_spelling_of_a_name_is_recognised() {
+        assert_eq!(letter_and_hash("#r0000002a"), Some((b'r', 42)));
+        for name in ["#r0000002A", "#r+000002a", "#r2a", "#r00000002a", "#é0000002a"] {
+            assert_eq!(letter_and_hash(name), None, "{name}");
+        }
+        let indices = ["#0", "#12", "#012", "#+1", "#00", "#"].map(word_index);
+        assert_eq!(indices, [Some(0), Some(12), None, None, None, None]);
+    }
 
     #[test]
     fn hashes_are_padded_hexadecimal_and_word_indices_are_decimal() {
