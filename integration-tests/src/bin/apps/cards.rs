@@ -51,9 +51,7 @@ millstream::json_serde!(Payment, Decision);
 fn topology(arguments: &Arguments) -> Result<Topology, BuildError> {
     let (builder, name, version) = (StreamsBuilder::exact(), &arguments.name, arguments.number);
     builder.event_time(EventTime::ordered().max_delay(millis(100)));
-    let mut source = Consumed::<String, Payment>::topic(format!("{name}-payments"))
-        .event_time(|payment| payment.time)
-        .sort_within(seconds(0));
+    let mut source = Consumed::<String, Payment>::topic(format!("{name}-payments")).event_time(|payment| payment.time);
     if version >= 4 {
         source = source.repartition();
     }
