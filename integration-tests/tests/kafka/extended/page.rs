@@ -107,11 +107,9 @@ async fn page_shows_operators_tasks_and_lookup_results() {
         let operators = count("<text x=");
         assert!(operators >= 30, "{operators}");
         assert!(page.contains("RUNNING") && page.contains("(this one)"), "{page}");
-        assert!(page.contains("\"value\":1,"), "{page}");
-        assert!(
-            page.contains("<title>Millstream</title>") && !page.contains("<img"),
-            "{page}"
-        );
+        assert!(page.contains("data-label=\"Value\"><code>1</code>"), "{page}");
+        assert!(page.contains("<code>\"&lt;img src=x"), "{page}");
+        assert!(page.contains(" – shop</title>") && !page.contains("<img"), "{page}");
     }
     app.close(CloseOptions::default()).await.unwrap();
 }
