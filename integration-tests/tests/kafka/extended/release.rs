@@ -22,14 +22,20 @@ pub(super) fn build_source(commit: &str, name: &str, source: &str) -> PathBuf {
     build_with(commit, (&format!("{name}.rs"), Some(source)), "")
 }
 
-/// Like `build`, with the adapters for PostgreSQL and Redis.
-pub(super) fn build_with_sinks(commit: &str, main: &str) -> PathBuf {
-    let connectors =
-        r#"millstream-connectors = { path = "../millstream/connectors", features = ["postgres", "redis"] }"#;
-    build_with(commit, (main, None), connectors)
+/// Like `build`, with the adapters for PostgreSQL and Redis. The release's `millstream` tool is built beside the program.
+pub(super) fn build_with_sinks_and_tool(commit: &str, main: &str) -> PathBuf {
+    let additions = r#"
+        millstream-connectors = { path = "../millstream/connectors", features = ["postgres", "redis"] }
+        millstream-cli = { path = "../millstream/cli", default-features = false }
+        [[bin]]
+        name = "millstream"
+        path = "../millstream/cli/src/main.rs"
+        "#;
+    build_with(commit, (main, None), additions)
 }
 
-fn build_with(commit: &str, (main, source): (&str, Option<&str>), dependency: &str) -> PathBuf {
+/// `additions` follows the dependencies in the manifest.
+fn build_with(commit: &str, (main, source): (&str, Option<&str>), additions: &str) -> PathBuf {
     // The programs of one release share a directory.
     static BUILDING: Mutex<()> = Mutex::new(());
     if let Some(prebuilt) = env::var_os("MILLSTREAM_TEST_RELEASED_APP") {
@@ -56,12 +62,12 @@ fn build_with(commit: &str, (main, source): (&str, Option<&str>), dependency: &s
         path = {main:?}
         [dependencies]
         millstream = {{ path = "../millstream", default-features = false, features = ["rocksdb"] }}
-        {dependency}
         clap = {{ version = "4", features = ["derive"] }}
         serde = {{ version = "1", features = ["derive"] }}
         serde_json = "1"
         tokio = {{ version = "1", features = ["rt-multi-thread"] }}
         tracing-subscriber = {{ version = "0.3", default-features = false, features = ["fmt"] }}
+        {additions}
         [profile.dev]
         debug = false
         incremental = false

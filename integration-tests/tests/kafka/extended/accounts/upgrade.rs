@@ -1,13 +1,18 @@
 //! Journals, followers and roles that release 06cfba37 has written.
 use std::{
     path::{Path, PathBuf},
+    process::Command,
     sync::LazyLock,
 };
 
 use super::{CURRENT, Program, Site};
-use crate::{extended::release, support::wait_for};
+use crate::{
+    extended::release,
+    support::{command, wait_for},
+};
 
-static RELEASED: LazyLock<PathBuf> = LazyLock::new(|| release::build_with_sinks("06cfba37", "accounts-app.rs"));
+static RELEASED: LazyLock<PathBuf> =
+    LazyLock::new(|| release::build_with_sinks_and_tool("06cfba37", "accounts-app.rs"));
 
 impl Site {
     fn follow(&mut self, number: u8, binary: &Path) {
@@ -17,6 +22,18 @@ impl Site {
             ..Program::default()
         };
         self.start(number, program, binary);
+    }
+
+    /// The current tool must refuse, because the running release could not read its record of roles.
+    fn promote_with_the_released_tool(&mut self, number: u8) {
+        self.update_limits();
+        let arguments = ["promote", &self.named(&format!("v{number}")), "--yes"];
+        let refusal = command(self.server.access(), &arguments).0.unwrap_err().to_string();
+        assert!(refusal.contains("runs an earlier release"), "{refusal}");
+        let mut tool = Command::new(RELEASED.with_file_name("millstream"));
+        tool.args(self.server.access().arguments()).args(arguments);
+        wait_for("the promotion", || tool.status().unwrap().success().then_some(()));
+        self.reigns.push((number, self.versions[&number].program.factor));
     }
 
     /// Stops all versions, and restarts them with the current release, the live one first.
@@ -56,7 +73,7 @@ impl Site {
 fn versions_of_the_release_are_upgraded_in_place_and_then_promoted_and_rolled_back() {
     let mut site = Site::new(&RELEASED);
     site.follow(2, &RELEASED);
-    site.promote(2);
+    site.promote_with_the_released_tool(2);
     site.check_limits(None);
     site.follow(3, &RELEASED);
     site.expire_outputs();
