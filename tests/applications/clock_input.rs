@@ -303,8 +303,17 @@ mod extended {
         });
         write(&cluster, "in", (0..1_000).map(|n| (key(&format!("{n}-"), 0), 0)));
         write(&cluster, "in", [(key("later", 1), 60 * MINUTE)]);
-        let app = start_app(app(&dir), &cluster, topology).await;
-        app.until_caught_up(Duration::from_secs(900)).await.unwrap();
+        // A busy machine can stall the test for longer than the default timeout.
+        let app = start_app(app(&dir).transaction_timeout(minutes(1)), &cluster, topology).await;
+        let first_commit = async {
+            while values(&cluster, "").is_empty() {
+                tokio::time::sleep(millis(20)).await;
+            }
+            values(&cluster, "").len()
+        };
+        let first_results = tokio::time::timeout(minutes(15), first_commit).await.unwrap();
+        assert!(first_results < 1_000, "all timers fired in one transaction");
+        app.until_caught_up(minutes(15)).await.unwrap();
         let metrics = app.metrics();
         assert_eq!((metrics.timers_fired, metrics.aborts), (1_000_000, 0));
         assert_eq!(values(&cluster, ""), [1_000; 1_000]);
