@@ -168,7 +168,7 @@ impl ManifestWriter {
         cluster: &Arc<dyn Cluster>,
         config: &Arc<StreamsConfig>,
         unrecorded: &UnrecordedManifest,
-        nonce: i64,
+        nonce: u64,
     ) -> Self {
         let value = unrecorded.manifest.encode();
         let hash: [u8; 32] = Sha256::digest(&value).into();

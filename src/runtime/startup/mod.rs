@@ -335,6 +335,7 @@ impl Startup {
                 session,
                 &plan,
                 &self.cluster,
+                self.engine.process_id(),
                 &mut self.connectors,
                 &mut self.warm_start,
             )

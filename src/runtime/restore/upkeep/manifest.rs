@@ -14,6 +14,7 @@ use crate::{
     },
     error::{Error, ErrorKind},
     runtime::{
+        hash,
         io::{
             manifests::{ManifestReader, ManifestWriter, Phase},
             retry::{BACKOFF, Failure, POLL},
@@ -30,9 +31,10 @@ pub(super) struct ManifestCheck {
 
 impl ManifestCheck {
     pub(super) fn new(b: &Arc<Blueprint>) -> Option<Self> {
+        let nonce = hash(b.engine.process_id());
         (b.generation > 0).then(|| Self {
             blueprint: b.clone(),
-            writer: (b.unrecorded.as_ref()).map(|own| ManifestWriter::new(&b.cluster, &b.config, own, 0)),
+            writer: (b.unrecorded.as_ref()).map(|own| ManifestWriter::new(&b.cluster, &b.config, own, nonce)),
             reader: ManifestReader::default(),
         })
     }

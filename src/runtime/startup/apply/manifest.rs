@@ -13,7 +13,7 @@ use crate::{
     dsl::internal::{changes::manifest_of, manifest::Manifest},
     error::{Error, ErrorKind},
     runtime::{
-        REQUEST_TIMEOUT,
+        REQUEST_TIMEOUT, hash,
         io::{
             manifests::{ManifestWriter, Phase, UnrecordedManifest},
             retry::{AttemptResult, Failure},
@@ -31,10 +31,12 @@ pub(super) async fn record(
     session: &mut Session<'_>,
     cluster: &Arc<dyn Cluster>,
     (plan, own): (&Plan, &UnrecordedManifest),
+    process_id: &str,
     recorded: &mut Recorded,
 ) -> AttemptResult {
     let (config, id) = (session.config, &session.config.application_id);
-    let mut writer = ManifestWriter::new(cluster, &Arc::new(config.clone()), own, session.timer.now().wall_ms);
+    let nonce = hash((process_id, session.timer.now().wall_ms));
+    let mut writer = ManifestWriter::new(cluster, &Arc::new(config.clone()), own, nonce);
     // Only exactly-once is known to have the ACL and the brokers for a transaction.
     writer.is_transactional = plan.empty_group.is_some() && config.exactly_once();
     write(session, &mut writer, plan, own).await?;

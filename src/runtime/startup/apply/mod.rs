@@ -49,6 +49,7 @@ pub(super) async fn apply(
     session: &mut Session<'_>,
     plan: &Plan,
     cluster: &Arc<dyn Cluster>,
+    process_id: &str,
     connectors: &mut ConnectorSetup,
     warm_start: &mut WarmStart,
 ) -> AttemptResult<Recorded> {
@@ -94,7 +95,7 @@ pub(super) async fn apply(
                 awaits_tasks: true,
             } => recorded.pending = Some((**unrecorded).clone()),
             Action::RecordManifest { unrecorded, .. } => {
-                manifest::record(session, cluster, (plan, unrecorded), &mut recorded).await?
+                manifest::record(session, cluster, (plan, unrecorded), process_id, &mut recorded).await?
             }
             Action::RequestMove { topics, found } => request_move(session, topics, found)?,
             Action::RequestOutputTopics(topics) => request_output_topics(session.admin, topics),
