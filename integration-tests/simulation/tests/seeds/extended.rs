@@ -78,7 +78,8 @@ fn promoted_standby_restores_only_its_lag() {
         losses: true,
         ..Faults::none()
     };
-    let simulator = counting().instances(3).standbys(1).faults(faults);
+    // A task moves only if its instance stays away for a session timeout, which is rare in a short run.
+    let simulator = counting().instances(3).standbys(1).faults(faults).lasting(seconds(60));
     assert_survives(&simulator, "copy of a task's state taken over", 10);
     // Regression seeds: a promoted task read past its target offset, and those records counted as restored twice.
     for seed in [5_044_814, 5_061_971, 5_092_691] {
@@ -161,7 +162,7 @@ fn further_combinations_equal_the_model() {
 fn changes_with_exact_topologies_are_rejected_or_give_the_results_of_the_model() {
     let first = Mode::Changes.first_seed();
     let verdicts = run_without_failure(first + 300..first + 400).verdicts;
-    for kind in ["both versions exact()", "new() to exact(), or back"] {
+    for kind in ["both versions exact()", "to exact(), or back"] {
         assert!(verdicts.get(kind)[0] > 0, "{verdicts}");
     }
 }
