@@ -28,8 +28,8 @@ impl Site {
     fn promote_with_the_released_tool(&mut self, number: u8) {
         self.update_limits();
         let arguments = ["promote", &self.named(&format!("v{number}")), "--yes"];
-        let refusal = command(self.server.access(), &arguments).0.unwrap_err().to_string();
-        assert!(refusal.contains("runs an earlier release"), "{refusal}");
+        let rejection = command(self.server.access(), &arguments).0.unwrap_err().to_string();
+        assert!(rejection.contains("runs an earlier release"), "{rejection}");
         let mut tool = Command::new(RELEASED.with_file_name("millstream"));
         tool.args(self.server.access().arguments()).args(arguments);
         wait_for("the promotion", || tool.status().unwrap().success().then_some(()));
