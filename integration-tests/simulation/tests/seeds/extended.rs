@@ -78,7 +78,7 @@ fn promoted_standby_restores_only_its_lag() {
         losses: true,
         ..Faults::none()
     };
-    // A task moves only if its instance stays away for a session timeout, which is rare in a short run.
+    // The default fault period promotes too few standby replicas.
     let simulator = counting().instances(3).standbys(1).faults(faults).lasting(seconds(60));
     assert_survives(&simulator, "copy of a task's state taken over", 10);
     // Regression seeds: a promoted task read past its target offset, and those records counted as restored twice.
