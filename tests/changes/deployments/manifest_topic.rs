@@ -246,6 +246,22 @@ async fn the_tasks_of_a_new_application_wait_for_its_manifest() {
     assert_eq!(manifests(&env).len(), 1);
 }
 
+/// An instance finds its own record by its key, and compaction would remove the first record of a shared key.
+#[tokio::test]
+async fn instances_that_record_a_manifest_together_use_different_keys() {
+    let (env, second) = (TestEnv::new(&["in", "out"], 2), tempfile::tempdir().unwrap());
+    let (cluster, is_down) = with_outage(&env);
+    let start = |app: KafkaStreamsBuilder| app.start_on(cluster.clone(), windowed("clicks", 1, 0));
+    let apps = tokio::try_join!(start(env.app()), start(env.app().state_dir(second.path()))).unwrap();
+    is_down.store(false, Relaxed);
+    for app in [&apps.0, &apps.1] {
+        app.until_running(env.time_left()).await.unwrap();
+    }
+    let [first, other] = <[_; 2]>::try_from(manifests(&env)).unwrap();
+    assert_eq!(first.1, other.1);
+    assert_ne!(first.0, other.0);
+}
+
 #[tokio::test]
 async fn manifest_outage_stops_a_changed_version_and_holds_the_tasks_of_one_without_a_manifest() {
     let (env, t) = run_first_version(GroupProtocol::Streams).await;
