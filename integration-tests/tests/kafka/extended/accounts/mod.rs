@@ -219,10 +219,14 @@ impl Site {
 
     /// Returns the output of the command.
     fn promote(&mut self, number: u8) -> String {
+        self.promote_by(number, |site| site.run("promote", number, &["--yes"], "is live"))
+    }
+
+    fn promote_by<T>(&mut self, number: u8, promotion: impl FnOnce(&mut Self) -> T) -> T {
         self.update_limits();
-        let text = self.run("promote", number, &["--yes"], "is live");
+        let result = promotion(self);
         self.reigns.push((number, self.versions[&number].program.factor));
-        text
+        result
     }
 
     fn retire(&mut self, number: u8) {

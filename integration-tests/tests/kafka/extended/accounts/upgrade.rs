@@ -25,15 +25,13 @@ impl Site {
     }
 
     /// The current tool must refuse, because the running release could not read its record of roles.
-    fn promote_with_the_released_tool(&mut self, number: u8) {
-        self.update_limits();
+    fn promote_with_the_released_tool(&self, number: u8) {
         let arguments = ["promote", &self.named(&format!("v{number}")), "--yes"];
         let rejection = command(self.server.access(), &arguments).0.unwrap_err().to_string();
         assert!(rejection.contains("runs an earlier release"), "{rejection}");
         let mut tool = Command::new(RELEASED.with_file_name("millstream"));
         tool.args(self.server.access().arguments()).args(arguments);
         wait_for("the promotion", || tool.status().unwrap().success().then_some(()));
-        self.reigns.push((number, self.versions[&number].program.factor));
     }
 
     /// Stops all versions, and restarts them with the current release, the live one first.
@@ -73,7 +71,7 @@ impl Site {
 fn versions_of_the_release_are_upgraded_in_place_and_then_promoted_and_rolled_back() {
     let mut site = Site::new(&RELEASED);
     site.follow(2, &RELEASED);
-    site.promote_with_the_released_tool(2);
+    site.promote_by(2, |site| site.promote_with_the_released_tool(2));
     site.check_limits(None);
     site.follow(3, &RELEASED);
     site.expire_outputs();
