@@ -149,18 +149,14 @@ fn needs(steps: &[Step], has_kerberos: bool) -> Vec<Need> {
     if includes_any(&[Step::Brokers, Step::Tests, Step::Secured, Step::Extended]) {
         needs.extend([Need::Java, Need::Maven]);
     }
-    needs.extend(includes_any(&[Step::Tests, Step::Extended]).then_some(Need::Redis));
+    needs.extend(includes_any(&[Step::Tests, Step::Secured, Step::Extended]).then_some(Need::Redis));
     needs.extend(includes_any(&[Step::Check, Step::Docs]).then_some(Need::Protoc));
-    if includes_any(&[Step::Extended]) {
-        needs.extend([
-            Need::Kerberos,
-            Need::Sqlite,
-            Need::Python,
-            Need::Postgres,
-            Need::JavaCompiler,
-        ]);
+    if includes_any(&[Step::Secured, Step::Extended]) {
+        needs.extend([Need::Sqlite, Need::Python, Need::JavaCompiler, Need::Browser]);
     }
-    needs.extend(includes_any(&[Step::Secured, Step::Extended]).then_some(Need::Browser));
+    if includes_any(&[Step::Extended]) {
+        needs.extend([Need::Kerberos, Need::Postgres]);
+    }
     needs.extend(includes_any(&[Step::Features]).then_some(Need::LibrdkafkaOptions));
     needs
 }
