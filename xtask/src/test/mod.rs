@@ -88,6 +88,9 @@ const QUICK: [Step; 4] = [Step::Format, Step::Tidy, Step::RustLints, Step::RustT
 /// The steps `Brokers` and `Tests` skip tests whose path contains this text, and `Extended` runs only those.
 const EXTENDED: &str = "extended::";
 
+/// Extended broker tests whose path contains this text assert a tight bound in real time, so nothing runs beside them.
+const TIMED: &str = "::in_real_time_";
+
 /// The modules of broker tests that the step `Secured` skips. They either configure their own connections, or are slow
 /// and send only request types that other tests cover.
 const NOT_SECURED: &str = "accounts beside_kafka_streams chaos_smoke client::faults client::tls cluster_events \
@@ -211,21 +214,8 @@ impl Options {
                 docs.and(tests)
             }),
             Step::Check => feature_sets::check(self.workspace("build")),
-            Step::Secured => {
-                let mut tests = build()?.broker_tests()?;
-                tests.args(NOT_SECURED.split(' ').map(|module| format!("--skip={module}::")));
-                tests.env("MILLSTREAM_TEST_SECURED", "1");
-                self.run_and_prebuild(|| run::run(&mut tests), Step::Extended, &optimised_build())
-            }
-            Step::Extended => {
-                run::run(&mut optimised_build())?;
-                let build = build()?;
-                let mut tests = build.broker_tests()?;
-                // Several of these tests run three brokers each.
-                tests.args([EXTENDED, "--test-threads=3"]);
-                tests.env("MILLSTREAM_TEST_APP", built_program("counting-app").get_program());
-                build.run_with(&[EXTENDED], || run::run(&mut tests))
-            }
+            Step::Secured => self.secured(&build()?),
+            Step::Extended => run::run(&mut optimised_build()).and_then(|()| extended(&build()?)),
             Step::Pipelines => pipelines::run(self.workspace("test")),
             Step::Connectors => connectors::test(),
             Step::Simulation => simulations(),
@@ -250,6 +240,17 @@ impl Options {
             Step::Outside => outside::check(),
             Step::Features => self.features(),
         }
+    }
+
+    fn secured(&self, build: &Build) -> Result {
+        let [mut tests, mut timed] = [build.broker_tests()?, build.broker_tests()?];
+        for command in [&mut tests, &mut timed] {
+            command.args(NOT_SECURED.split(' ').map(|module| format!("--skip={module}::")));
+            command.env("MILLSTREAM_TEST_SECURED", "1");
+        }
+        let run = || run::run(tests.args(["--skip", TIMED]));
+        let result = self.run_and_prebuild(run, Step::Extended, &optimised_build());
+        result.and(run_timed(&mut timed))
     }
 
     fn features(&self) -> Result {
@@ -308,6 +309,19 @@ fn doc_tests(mut cargo_test: Command) -> Command {
     // One at a time, because examples share the default state directory.
     cargo_test.args(["--doc", "--no-fail-fast", "--", "--quiet", "--test-threads=1"]);
     cargo_test
+}
+
+fn extended(build: &Build) -> Result {
+    let mut tests = build.broker_tests()?;
+    // Several of these tests run three brokers each.
+    tests.args([EXTENDED, "--skip", TIMED, "--test-threads=3"]);
+    tests.env("MILLSTREAM_TEST_APP", built_program("counting-app").get_program());
+    let result = build.run_with(&[EXTENDED], || run::run(&mut tests));
+    result.and(run_timed(&mut build.broker_tests()?))
+}
+
+fn run_timed(broker_tests: &mut Command) -> Result {
+    run::run(broker_tests.args([TIMED, "--test-threads=1"]))
 }
 
 fn simulations() -> Result {

@@ -181,9 +181,9 @@ fn requests_are_processed_once_with_commit_when_idle() {
     survives_kills(3, &["--repartition", "--commit-when-idle"]);
 }
 
-/// Two instances get 200 requests a second, and one is killed without a replacement. Callers retry every five seconds.
+/// Two instances get 200 requests a second, and one is killed without a replacement. Callers retry after five seconds.
 #[test]
-fn replies_resume_within_15_s_after_an_instance_is_killed() {
+fn in_real_time_replies_resume_within_15_s_after_an_instance_is_killed() {
     const COUNT: u32 = 5_000;
     let (server, dir, name) = (
         KafkaServer::shared().unwrap(),
@@ -205,10 +205,10 @@ fn replies_resume_within_15_s_after_an_instance_is_killed() {
         .unwrap();
     let call = async |n: u32| {
         tokio::time::sleep(millis(5) * n).await;
-        let (start, n) = (Instant::now(), i64::from(n));
+        let (mut timeout, n) = (seconds(5), i64::from(n));
         loop {
-            match client.request(n % 7, n).id(n.to_string()).timeout(seconds(5)).await {
-                Err(RequestError::NotSent(_) | RequestError::Unknown(_)) if start.elapsed() < TIMEOUT => {}
+            match client.request(n % 7, n).id(n.to_string()).timeout(timeout).await {
+                Err(RequestError::NotSent(_) | RequestError::Unknown(_)) if timeout < TIMEOUT / 2 => timeout *= 2,
                 reply => return (reply.unwrap(), Instant::now()),
             }
         }
