@@ -107,10 +107,13 @@ const COLUMN_TYPES: &[(&str, &str)] = &[
 ];
 
 pub(crate) fn topology(builder: &StreamsBuilder) -> Result<Topology, BoxError> {
+    // Debezium writes the changes of a row in commit order, so the latest row needs no sorting.
     let orders: KTable<i64, Order> = DebeziumTable::named("orders", "pg.public.orders", I64Serde)
+        .consumed(|source| source.sort_within(seconds(0)))
         .keep_unchanged_columns()
         .build(builder);
     let customers: KTable<i64, Customer> = DebeziumTable::named("customers", "pg.public.customers", I64Serde)
+        .consumed(|source| source.sort_within(seconds(0)))
         .keep_unchanged_columns()
         .build(builder);
     let keys = OrderKeySerde(connect_json::<OrderKey>().with_schema(&[])?);
