@@ -287,11 +287,20 @@ fn overdue_timers_keep_the_stamp_of_their_record_across_a_crash() {
 }
 
 mod extended {
+    use millstream::cluster::memory::MemoryClusterConfig;
+
     use super::*;
+    use crate::support::cluster_with_config;
 
     #[tokio::test]
     async fn a_million_timers_of_a_quiet_partition_fire_over_many_commits() {
-        let (cluster, dir) = (cluster(3), tempdir().unwrap());
+        let config = MemoryClusterConfig {
+            // The in-process cluster serves no request while it compacts, which can outlast a transaction here.
+            cleanup_interval_ms: i64::MAX,
+            heartbeat_interval_ms: 100,
+            ..MemoryClusterConfig::default()
+        };
+        let (cluster, dir) = (cluster_with_config(config, &["in", "out"], 3), tempdir().unwrap());
         let topology = topology(|builder, input| {
             builder.event_time(ordered_event_time());
             let fired = final_counts(&input).process_keyed("timers", |fired: &mut i64, event, out| match event {
@@ -303,8 +312,7 @@ mod extended {
         });
         write(&cluster, "in", (0..1_000).map(|n| (key(&format!("{n}-"), 0), 0)));
         write(&cluster, "in", [(key("later", 1), 60 * MINUTE)]);
-        // A busy machine can stall the test for longer than the default timeout.
-        let app = start_app(app(&dir).transaction_timeout(minutes(1)), &cluster, topology).await;
+        let app = start_app(app(&dir), &cluster, topology).await;
         let first_commit = async {
             while values(&cluster, "").is_empty() {
                 tokio::time::sleep(millis(20)).await;
