@@ -93,7 +93,7 @@ pub struct Instructions {
     pub status: Option<(i8, String)>,
     /// The query endpoints and the partitions that they host.
     pub endpoints: Vec<QueryEndpoint>,
-    /// Whether `endpoints` has only the member's own address, because the group is large. See [`endpoints`](super::endpoints).
+    /// Whether `endpoints` has only the member's own address, because the group is large. See `assignor::endpoints`.
     pub omits_endpoints: bool,
 }
 
