@@ -233,7 +233,7 @@ impl Options {
             Step::Docs => {
                 let mut docs = workspace::with_all_features("doc", &[])?;
                 docs.env("RUSTDOCFLAGS", toolchain::rustdoc_flags());
-                run::run(docs.arg("--no-deps"))
+                run::run(docs.args(["--no-deps", "--keep-going"]))
             }
             Step::Platforms => platforms::check(),
             Step::Messages => run::run(lean::cargo_on("test", "millstream-dsl").args(["--test", "messages"])),

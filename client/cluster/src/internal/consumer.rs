@@ -106,7 +106,7 @@ pub trait Consumer: Send {
     /// ID is known by the time `fetch` returns `Records`, `End` or a `Corrupted` error.
     fn topic_id(&self, partition: &TopicPartition) -> Option<TopicId>;
     /// Returns the offset at which the leader's log diverges from the consumed records. It is available after `fetch`
-    /// has failed with [`ClusterError::LOG_TRUNCATED`], until the next `seek` or `unassign` of the partition.
+    /// has failed with [`LOG_TRUNCATED`](crate::ClusterError::LOG_TRUNCATED), until the next `seek` or `unassign` of the partition.
     fn truncated_at(&self, partition: &TopicPartition) -> Option<i64>;
     /// Returns the first offset since the last `assign` or `seek` at which compaction has removed a record. It is known
     /// before any later record is returned. A consumer that cannot tell returns -1, which is the default.
@@ -118,6 +118,6 @@ pub trait Consumer: Send {
     /// validated that batch since the last `assign` or `seek` of the partition.
     fn leader_epoch(&self, partition: &TopicPartition, position: i64) -> Option<i32>;
     /// Sets the expected leader epoch of the record just below the position (KIP-320). Call it right after `assign` or
-    /// `seek`. If the log has diverged, `fetch` fails with [`ClusterError::LOG_TRUNCATED`].
+    /// `seek`. If the log has diverged, `fetch` fails with [`LOG_TRUNCATED`](crate::ClusterError::LOG_TRUNCATED).
     fn validate(&mut self, partition: &TopicPartition, leader_epoch: i32);
 }

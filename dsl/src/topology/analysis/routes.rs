@@ -23,7 +23,7 @@ pub(crate) struct Route {
     write: Box<WriteKey>,
 }
 
-/// A [`Route`] of one application.
+/// A `Route` of one application.
 #[derive(Clone)]
 pub struct KeyRoute {
     /// The full name of the repartition topic.
