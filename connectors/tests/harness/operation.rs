@@ -201,7 +201,13 @@ pub(crate) async fn sink<S: SinkSystem>() {
     let sink = SinkOptions::new(Counted(sink, opened.clone())).max_connections(limit.min(4));
     let run = Run::start(24, (0..500).map(record).collect(), |app| app.sink(INPUT, sink)).await;
     run.app.until_caught_up(TIMEOUT).await.unwrap();
-    assert_eq!(sorted(system.read_back().await), Vec::from_iter(0..500));
+    let mut arrived = sorted(system.read_back().await);
+    // On a busy machine, a request can time out after the server has applied it.
+    let parts = run.app.metrics_handle().report().connectors;
+    if !S::IS_EXACTLY_ONCE && parts.iter().any(|part| part.errors > 0) {
+        arrived.dedup();
+    }
+    assert_eq!(arrived, Vec::from_iter(0..500));
     assert!(opened.load(Relaxed) <= limit, "{opened:?} connections");
 }
 
