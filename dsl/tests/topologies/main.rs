@@ -7,6 +7,7 @@ mod custom_windows;
 mod deduplicate;
 mod default_serdes;
 mod deferred_results;
+mod deployments;
 mod drawing;
 mod driver;
 mod empty_groups;

@@ -9,14 +9,14 @@ use serde::{Deserialize, Serialize};
 
 use crate::topology::{
     Nodes,
-    node::NodeKind,
+    node::{Node, NodeKind},
     operator::{Updates, Values},
 };
 
-/// The numbers of filters, of maps of values, and of other stateless operators.
+/// The numbers of filters, of maps of values, and of other stateless operators and table operators.
 type Counts = [usize; 3];
 
-/// The stateless operators before and after a repartition topic.
+/// The operators before and after a repartition topic.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Sides {
     upstream: Counts,
@@ -46,7 +46,10 @@ impl Sides {
 fn count(nodes: &Nodes, indices: impl IntoIterator<Item = usize>) -> Counts {
     let mut counts = Counts::default();
     let all = indices.into_iter().map(|n| &nodes[n]);
-    for node in all.filter(|node| matches!(node.kind, NodeKind::Processor { .. }) && node.stores.is_empty()) {
+    // A table operator counts with or without a store, because the builder or another operator can give it one.
+    let is_counted = |node: &&Node| node.stores.is_empty() || node.operator.updates == Updates::Last;
+    let processors = all.filter(|node| matches!(node.kind, NodeKind::Processor { .. }));
+    for node in processors.filter(is_counted) {
         match (node.operator.values, node.operator.updates) {
             (Values::Kept, Updates::Every) => counts[0] += 1,
             // It changes no record.
