@@ -77,5 +77,7 @@ async fn the_plan_prints_each_topic_and_acl() {
     ] {
         assert!(plan.contains(&format!("\n- {line}\n")), "{line} is not in: {plan}");
     }
+    let without_requirements = "\n- v1-millstream-progress has 1 partition, and prefers ";
+    assert!(plan.contains(without_requirements), "{plan}");
     assert_eq!(site.cluster.topics(), ["bills", "orders", "prices"]);
 }

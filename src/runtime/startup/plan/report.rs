@@ -212,12 +212,10 @@ fn describe(topic: &Topic) -> String {
         ..=1 => String::new(),
         count => format!(" and {count} replicas"),
     };
-    let mut line = format!(
-        "{} has {}{replicas}, requires {}",
-        topic.name(),
-        partitions(topic),
-        format_settings(&required)
-    );
+    let mut line = format!("{} has {}{replicas}", topic.name(), partitions(topic));
+    if !required.is_empty() {
+        line += &format!(", requires {}", format_settings(&required));
+    }
     if !preferred.is_empty() {
         line += &format!(", and prefers {}", format_settings(&preferred));
     }
