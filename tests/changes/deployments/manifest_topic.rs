@@ -257,6 +257,8 @@ async fn instances_that_record_a_manifest_together_use_different_keys() {
     for app in [&apps.0, &apps.1] {
         app.until_running(env.time_left()).await.unwrap();
     }
+    // An instance writes once it has a task, and it can be running before that.
+    env.until("both have written", || manifests(&env).len() == 2).await;
     let [first, other] = <[_; 2]>::try_from(manifests(&env)).unwrap();
     assert_eq!(first.1, other.1);
     assert_ne!(first.0, other.0);
