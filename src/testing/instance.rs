@@ -228,6 +228,7 @@ impl Instance {
         if !plan.faults.losses && !is_fenced {
             lock(&self.world).lose_writes(self.index);
         }
+        lock(&self.world).count_late_group_request(self.index);
         let version = Version {
             topology: self.topology.clone(),
             config: config.clone(),

@@ -52,11 +52,11 @@ impl InFlight {
         None
     }
 
-    fn is_write_in_flight(&self) -> bool {
+    fn is_on_its_way(&self, kind: RequestKind) -> bool {
         self.stages
             .iter()
             .any(|(_, stage)| matches!(stage, DeliveryStage::Arrive))
-            && self.message.kind() == RequestKind::Produce
+            && self.message.kind() == kind
     }
 }
 
@@ -216,7 +216,18 @@ impl World {
     /// Discards the produce requests of an instance that have not reached their broker.
     pub(super) fn lose_writes(&mut self, instance: usize) {
         self.messages
-            .retain(|_, in_flight| in_flight.instance != instance || !in_flight.is_write_in_flight());
+            .retain(|_, in_flight| in_flight.instance != instance || !in_flight.is_on_its_way(RequestKind::Produce));
+    }
+
+    /// Counts a group request that outlasts the restart of its instance. A join then fences the new process once.
+    pub(super) fn count_late_group_request(&mut self, instance: usize) {
+        let mut own = self
+            .messages
+            .values()
+            .filter(|in_flight| in_flight.instance == instance);
+        if own.any(|in_flight| in_flight.is_on_its_way(RequestKind::Heartbeat)) {
+            self.count_event("group request of the previous process arrives late");
+        }
     }
 
     /// Removes the message whose next stage is due.

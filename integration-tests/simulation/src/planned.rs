@@ -31,8 +31,12 @@ fn count(run: &Run, what: &str) -> u64 {
 fn is_planned(run: &Run) -> bool {
     let is_fault =
         |what: &Observation| matches!(what, Observation::Fault { what, .. } if !what.starts_with("stopped in order"));
+    !run.observed().iter().any(|observed| is_fault(&observed.what)) && !is_disturbed_by_network(run)
+}
+
+pub(super) fn is_disturbed_by_network(run: &Run) -> bool {
     let is_loss = |what: &&str| LOSSES.contains(what) || what.ends_with("arrives late");
-    !run.observed().iter().any(|observed| is_fault(&observed.what)) && !run.happened().keys().any(is_loss)
+    run.happened().keys().any(is_loss)
 }
 
 /// Returns whether the run had only planned events.
