@@ -39,6 +39,8 @@ spec:
   serviceName: sales
   replicas: 3
   podManagementPolicy: Parallel
+  # A restarted pod can be ready before the others have handed its tasks back. The rollout waits for that.
+  minReadySeconds: 20
   selector:
     matchLabels: { app: sales }
   template:
