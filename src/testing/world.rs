@@ -52,7 +52,7 @@ impl InFlight {
         None
     }
 
-    fn is_on_its_way(&self, kind: RequestKind) -> bool {
+    fn is_in_flight(&self, kind: RequestKind) -> bool {
         self.stages
             .iter()
             .any(|(_, stage)| matches!(stage, DeliveryStage::Arrive))
@@ -216,7 +216,7 @@ impl World {
     /// Discards the produce requests of an instance that have not reached their broker.
     pub(super) fn lose_writes(&mut self, instance: usize) {
         self.messages
-            .retain(|_, in_flight| in_flight.instance != instance || !in_flight.is_on_its_way(RequestKind::Produce));
+            .retain(|_, in_flight| in_flight.instance != instance || !in_flight.is_in_flight(RequestKind::Produce));
     }
 
     /// Counts a group request that outlasts the restart of its instance. A join then fences the new process once.
@@ -225,7 +225,7 @@ impl World {
             .messages
             .values()
             .filter(|in_flight| in_flight.instance == instance);
-        if own.any(|in_flight| in_flight.is_on_its_way(RequestKind::Heartbeat)) {
+        if own.any(|in_flight| in_flight.is_in_flight(RequestKind::Heartbeat)) {
             self.count_event("group request of the previous process arrives late");
         }
     }
