@@ -61,7 +61,8 @@ pub(super) async fn record(
              runs the previous version, it can write state that this version misreads"
         );
         return Err(Failure::Fatal(Error::new(ErrorKind::TopologyChanged, message).advised(
-            "stop all instances of the previous version, rebuild the state if one has processed input, and start this version again",
+            "if only instances of this version have started, start this one again; otherwise stop all instances of the previous \
+             version, rebuild the state if one has processed input, and start this version again",
         )));
     }
     if let Some(first) = stored.get() {
