@@ -503,12 +503,15 @@ impl<'a> Simulation<'a> {
                     error.kind(),
                     crate::ErrorKind::Retry | crate::ErrorKind::BrokerUnavailable
                 );
-            let is_tolerated = is_outage && self.plan.is_long();
+            let is_race = !was_up && !self.mixes_versions && is_overtaken_by_a_join(&error);
+            let is_tolerated = is_outage && self.plan.is_long() || is_race && !instance.config.exactly_once();
             if let Some(errors) = &mut self.script_errors {
                 if !is_outage {
                     errors.push((index, error.clone()));
                 }
-            } else if let (Some(errors), crate::ErrorKind::TopologyChanged) = (&mut self.rejections, error.kind()) {
+            } else if let (Some(errors), crate::ErrorKind::TopologyChanged) = (&mut self.rejections, error.kind())
+                && !is_tolerated
+            {
                 if was_up && !self.mixes_versions {
                     return Err(format!(
                         "instance {index} rejected a deployment after start-up: {error}"
@@ -602,6 +605,11 @@ fn restarts_after(plan: &Plan, error: &crate::Error, denied: bool) -> bool {
         || !plan.growing.is_empty() && is_caused_by_added_partitions(error)
 }
 
+/// Without transactions, the instance that records a change cannot tell the version of one that joins meanwhile.
+fn is_overtaken_by_a_join(error: &crate::Error) -> bool {
+    error.message().contains("an instance joined the group")
+}
+
 /// A follower may start before the live version, and a retired version is started again.
 fn is_caused_by_role(error: &crate::Error) -> bool {
     ["it has no journal", "is retired"]
@@ -641,7 +649,8 @@ fn trace_delivery_stage(
     if let (DeliveryStage::Arrive, Some(error)) = (stage, rejection) {
         world.count_event(match error.code {
             47 | 49 | 90 => "producer fenced",
-            22 | 25 | 110 | 113 => "member fenced",
+            22 | 110 | 113 => "member fenced",
+            25 | 82 => "member removed or replaced",
             88 => "offsets unstable",
             _ => "request refused",
         });

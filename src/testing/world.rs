@@ -219,14 +219,14 @@ impl World {
             .retain(|_, in_flight| in_flight.instance != instance || !in_flight.is_in_flight(RequestKind::Produce));
     }
 
-    /// Counts a group request that outlasts the restart of its instance. A join then fences the new process once.
+    /// Counts a group request that outlasts the restart of its instance. A join or a leave then evicts the new process.
     pub(super) fn count_late_group_request(&mut self, instance: usize) {
         let mut own = self
             .messages
             .values()
             .filter(|in_flight| in_flight.instance == instance);
         if own.any(|in_flight| in_flight.is_in_flight(RequestKind::Heartbeat)) {
-            self.count_event("group request of the previous process arrives late");
+            self.count_event("group request outlasts a restart");
         }
     }
 

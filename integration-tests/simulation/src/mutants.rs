@@ -10,7 +10,7 @@ use millstream::testing::{Faults, Mutant};
 use super::combinations::{Combination, Mode};
 use super::mutation::search_and_print;
 use super::scenarios::scenario_with;
-use super::{Scenario, Totals, history, run_seed, scenario};
+use super::{CLASSIC_SEEDS, Scenario, Totals, history, run_seed, scenario};
 use crate::applications::{self, Application, Number};
 use crate::history::{Event, History, Tampering, check};
 
@@ -49,6 +49,20 @@ fn scenario_with_bug(seed: u64, mutant: Mutant) -> Result<Scenario, String> {
     Ok(mutated)
 }
 
+/// Gives a scenario the faults that reveal `mutant`. Returns `None` if the scenario cannot reveal it.
+fn revealing(mutant: Mutant, mut scenario: Scenario) -> Option<Scenario> {
+    if mutant == Mutant::FencedIsRetried {
+        // The bug only delays recovery until the commit times out, which other faults may do too.
+        return scenario.with_only_fencing();
+    }
+    let Some(faults) = revealing_faults(mutant) else {
+        return Some(scenario);
+    };
+    scenario.simulator = scenario.simulator.faults(faults);
+    // Under at-least-once, these faults can have the same effect as the bug, or none.
+    scenario.about.exactly_once.then_some(scenario)
+}
+
 /// Deserializes invalid bytes as null.
 struct NullForErrors(OptionSerde<i64>);
 
@@ -70,7 +84,7 @@ impl Serde<Option<i64>> for NullForErrors {
     }
 }
 
-/// Injects a bug and runs seeds until one detects it. Returns that seed and its violation.
+/// Returns the first seed that fails with the bug and passes without it, together with the violation.
 fn detect(mutant: Mutant, seeds: &Range<u64>) -> Option<(u64, String)> {
     seeds.clone().find_map(|seed| {
         if Mutant::ORDERING.contains(&mutant) {
@@ -80,16 +94,17 @@ fn detect(mutant: Mutant, seeds: &Range<u64>) -> Option<(u64, String)> {
                 .err()?;
             return combination.run(false).is_ok().then_some((seed, violation));
         }
-        let mut mutated = scenario_with_bug(seed, mutant).ok()?;
-        if let Some(faults) = revealing_faults(mutant) {
-            // Skip at-least-once runs, in which these faults can have the same effect as the bug, or none.
-            if !mutated.about.exactly_once {
-                return None;
-            }
-            mutated.simulator = mutated.simulator.faults(faults);
-        }
-        let violation = run_seed(&mutated, seed, &mut Totals::default()).err()?;
-        Some((seed, violation))
+        let drawn = match mutant {
+            // A streams group accepts the offsets of an earlier epoch for tasks that the member still owns.
+            Mutant::NewGenerationAborts => CLASSIC_SEEDS + seed,
+            _ => seed,
+        };
+        let run = |scenario: Result<Scenario, String>| {
+            let scenario = revealing(mutant, scenario.ok()?)?;
+            Some(run_seed(&scenario, drawn, &mut Totals::default()))
+        };
+        let violation = run(scenario_with_bug(drawn, mutant))?.err()?;
+        run(scenario(drawn))?.is_ok().then_some((seed, violation))
     })
 }
 

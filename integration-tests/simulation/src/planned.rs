@@ -31,12 +31,8 @@ fn count(run: &Run, what: &str) -> u64 {
 fn is_planned(run: &Run) -> bool {
     let is_fault =
         |what: &Observation| matches!(what, Observation::Fault { what, .. } if !what.starts_with("stopped in order"));
-    !run.observed().iter().any(|observed| is_fault(&observed.what)) && !is_disturbed_by_network(run)
-}
-
-pub(super) fn is_disturbed_by_network(run: &Run) -> bool {
     let is_loss = |what: &&str| LOSSES.contains(what) || what.ends_with("arrives late");
-    run.happened().keys().any(is_loss)
+    !run.observed().iter().any(|observed| is_fault(&observed.what)) && !run.happened().keys().any(is_loss)
 }
 
 /// Returns whether the run had only planned events.
@@ -71,8 +67,13 @@ pub(super) fn check_scenario(scenario: &Scenario, run: &Run) -> Result<bool, Str
 }
 
 pub(super) fn check_aborts(run: &Run) -> Result<(), String> {
+    // No client can recall a join or a leave. If it arrives after the next process has joined, it evicts that process.
+    let excused = match count(run, "group request outlasts a restart") {
+        0 => 0,
+        _ => count(run, "member removed or replaced"),
+    };
     match count(run, "abort") {
-        0 => Ok(()),
+        aborts if aborts <= excused => Ok(()),
         aborts => Err(format!(
             "{aborts} commits were aborted, although all events were planned"
         )),

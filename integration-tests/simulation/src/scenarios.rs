@@ -25,7 +25,25 @@ pub struct Scenario {
     /// The description of the run, which is the first line of its history file.
     pub about: RunHeader,
     pub(super) instances: usize,
+    has_admin_changes: bool,
 }
+
+impl Scenario {
+    /// Replaces the faults with other producers that take over transactional IDs. A fenced producer learns of that with its
+    /// next request, so the time allowed for recovery covers no timeout. Returns `None` if the scenario has no
+    /// transactions, or has faults that cannot be replaced.
+    pub fn with_only_fencing(mut self) -> Option<Self> {
+        self.simulator = self.simulator.faults(Faults {
+            strangers: true,
+            ..Faults::none()
+        });
+        self.about.recovery_bound_ms = Some(RECOVERY_FROM_FENCING_MS);
+        (self.about.exactly_once && !self.has_admin_changes).then_some(self)
+    }
+}
+
+/// Time for a new join and for two of the longest commit intervals: one to notice, and one to repeat the work.
+const RECOVERY_FROM_FENCING_MS: u64 = 10_000;
 
 /// A random number generator for choosing settings. It is independent of the generator that the simulator uses.
 #[derive(Clone)]
@@ -148,6 +166,7 @@ pub(super) fn scenario_with<E: std::fmt::Display>(
         simulator: watch::with_output_checks(simulator, application, exactly_once),
         about,
         instances,
+        has_admin_changes: uses_admin_changes,
     })
 }
 

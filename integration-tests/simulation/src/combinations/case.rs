@@ -125,7 +125,7 @@ impl Case<'_> {
     }
 
     fn check_cost(&self, run: &Run, instances: usize) -> Result<(), String> {
-        if self.is_planned() && !planned::is_disturbed_by_network(run) {
+        if self.is_planned() {
             planned::check_aborts(run)?;
             // Each instance reads a global table from its input, which counts as restoration.
             if !self

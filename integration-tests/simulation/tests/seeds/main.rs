@@ -80,6 +80,17 @@ fn streams_group_seeds_have_no_loss_or_duplicates() {
 }
 
 #[test]
+fn a_fenced_producer_recovers_without_waiting_for_a_timeout() {
+    let mut tally = Totals::default();
+    for seed in (0..20).chain(CLASSIC_SEEDS..CLASSIC_SEEDS + 20) {
+        if let Some(fenced) = scenario(seed).unwrap().with_only_fencing() {
+            run_seed(&fenced, seed, &mut tally).unwrap_or_else(|violation| panic!("seed {seed}: {violation}"));
+        }
+    }
+    assert!(tally.happened["producer fenced"] >= 20, "{:?}", tally.happened);
+}
+
+#[test]
 fn lifecycle_events_cause_no_loss_or_duplicates() {
     assert!(run_without_failure(lifecycle::FIRST_SEED..lifecycle::FIRST_SEED + 40).compared > 0);
 }
@@ -291,6 +302,13 @@ fn a_merge_with_misplaced_records_keeps_the_order_of_each_key() {
 fn an_input_precedes_its_own_results_in_a_repartition_topic() {
     run_without_failure(4_329_327_036_164..4_329_327_036_165);
     run_without_failure(4_329_327_036_928..4_329_327_036_929);
+}
+
+/// Under at-least-once, an instance of the new version joins while another one records a change that needs a full stop.
+#[test]
+fn a_start_that_another_has_overtaken_succeeds_when_repeated() {
+    let tally = run_without_failure(3_985_729_653_424..3_985_729_653_425);
+    assert_eq!(tally.happened["failed and was started again"], 1);
 }
 
 /// Runs a seed whose topology can change with a new operator in the generator.
